@@ -97,6 +97,7 @@ pub struct Config {
     pub allowed_clients: Vec<String>,
     /// Container starts at the same time; each costs a shim process and several mounts.
     pub parallel_starts: usize,
+    /// One namespace gets half of them, rounded up.
     pub parallel_pulls: usize,
 }
 
@@ -147,7 +148,7 @@ impl Config {
             version: skiff_kit::version::of_kubernetes(),
             allowed_clients: vec![skiff_proto::API_SERVER_NAME.into()],
             parallel_starts: (cpus * 3).div_ceil(2),
-            parallel_pulls: 3,
+            parallel_pulls: 5,
         }
     }
 

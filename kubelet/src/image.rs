@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
+use skiff_kit::fair::Slots;
 use skiff_proto::ObjectReference;
 use skiff_proto::model::{Container, Secret};
-use tokio::sync::Semaphore;
 
 use self::peers::Peers;
 use crate::host::edge;
+use crate::host::keyed_mutex::KeyedMutex;
 use crate::pod::status::Waiting;
 use crate::ports::image_store::LastKnownImage;
 use crate::ports::{Image, RegistryAuth, Runtime, RuntimeError};
@@ -46,9 +47,11 @@ pub struct Images {
     runtime: Arc<dyn Runtime>,
     peers: Peers,
     recorder: Recorder,
-    pulls: Semaphore,
-    /// By image: a second puller waits and finds it present.
-    pulling: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    pulls: Slots,
+    /// By namespace and image: a second puller waits without a slot, and finds it present.
+    queued: KeyedMutex,
+    /// By image. Only a pull that has a slot takes it, so none waits for another namespace's queue.
+    pulling: KeyedMutex,
     /// By pod uid and image.
     failing: Mutex<HashMap<(String, String), Failing>>,
 }
@@ -82,8 +85,9 @@ impl Images {
             runtime,
             peers,
             recorder,
-            pulls: Semaphore::new(parallel_pulls),
-            pulling: Mutex::default(),
+            pulls: Slots::new(parallel_pulls),
+            queued: KeyedMutex::default(),
+            pulling: KeyedMutex::default(),
             failing: Mutex::default(),
         }
     }
@@ -178,17 +182,15 @@ impl Images {
             return Err(self.failure(about, "ImagePullBackOff", text, left));
         }
         let asked = Instant::now();
-        let lock = {
-            let mut pulling = self.pulling.lock();
-            pulling.retain(|_, lock| Arc::strong_count(lock) > 1);
-            pulling.entry(name.to_owned()).or_default().clone()
-        };
-        let _guard = lock.lock().await;
-        if only_missing && let Ok(Some(image)) = self.accessible_image(name, credentials).await {
-            self.report_present(about, name);
+        let _queued = self.queued.lock(&format!("{} {name}", about.namespace)).await;
+        if only_missing && let Some(image) = self.pulled_meanwhile(about, name, credentials).await {
             return Ok(image);
         }
-        let permit = self.pulls.acquire().await;
+        let permit = self.pulls.acquire(&about.namespace).await;
+        let _pulling = self.pulling.lock(name).await;
+        if only_missing && let Some(image) = self.pulled_meanwhile(about, name, credentials).await {
+            return Ok(image);
+        }
         self.recorder.normal(about, "Pulling", format!("Pulling image {name:?}"));
         let begun = Instant::now();
         let pulled = edge::caught("kubelet-pull", name, self.try_pull(name, credentials)).await;
@@ -234,6 +236,17 @@ impl Images {
         self.recorder.warning(about, "Failed", format!("Failed to pull image {name:?}: {why}"));
         let wait = self.back_off(key, &why);
         Err(self.failure(about, "ErrImagePull", why, wait))
+    }
+
+    async fn pulled_meanwhile(
+        &self,
+        about: &ObjectReference,
+        name: &str,
+        credentials: &[RegistryAuth],
+    ) -> Option<Image> {
+        let image = self.accessible_image(name, credentials).await.ok()??;
+        self.report_present(about, name);
+        Some(image)
     }
 
     async fn try_pull(

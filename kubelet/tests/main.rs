@@ -8,6 +8,7 @@ mod image_store;
 mod iscsi;
 mod nfs;
 mod pod_fields;
+mod pods_namespaces;
 mod pods_panics;
 mod pods_server;
 mod pods_worker;

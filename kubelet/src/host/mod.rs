@@ -10,6 +10,7 @@ pub mod dial;
 pub mod disk_usage;
 pub mod edge;
 pub mod inotify;
+pub mod keyed_mutex;
 pub mod last_logs;
 pub mod mounts;
 pub mod overlay;

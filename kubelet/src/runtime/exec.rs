@@ -2,7 +2,7 @@
 //! for, not looked for. Dropping the call kills the command. Closing its streams does not.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,14 +10,15 @@ use containerd_client::services::v1 as api;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::stat::Mode;
 use prost_types::Any;
+use skiff_kit::fair::Slots;
 use tokio::net::unix::pipe;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::connection::{Connection, ignore_not_found};
-use super::record::nanos;
+use super::record::{Record, nanos};
 use super::task::{KILL_PATIENCE, SIGKILL, make_private_dir};
 use super::{Inner, spec, stdin};
 use crate::ports::{ExecIo, RuntimeError};
@@ -30,7 +31,7 @@ const FINAL_PIPE_BYTES: i32 = 1 << 20;
 /// Between reads of output that has no client, so that an abandoned `yes` costs little CPU.
 const DISCARD_INTERVAL: Duration = Duration::from_millis(100);
 /// Commands without a client whose output is still read. Further ones are left to their shim.
-static ABANDONED: Semaphore = Semaphore::const_new(128);
+static ABANDONED: LazyLock<Slots> = LazyLock::new(|| Slots::new(256));
 
 impl Inner {
     pub(super) async fn exec(
@@ -45,6 +46,7 @@ impl Inner {
         let Some(container) = found else {
             return Err(RuntimeError::NotFound { kind: "container", id: id.to_owned() });
         };
+        let namespace = Record::of(&container).map(|record| record.namespace).unwrap_or_default();
         let spec_bytes = container.spec.map(|spec| spec.value).unwrap_or_default();
         let container_spec = serde_json::from_slice(&spec_bytes).map_err(|why| {
             Inner::failed(format!("read the specification of container {id}"), why)
@@ -61,7 +63,8 @@ impl Inner {
         })?;
         let (inner, id) = (self.clone(), id.to_owned());
         let ended = CancellationToken::new();
-        let command = Command { inner, id, exec_id, dir, starting: None, ended, over: false };
+        let command =
+            Command { inner, id, namespace, exec_id, dir, starting: None, ended, over: false };
         let code = command.run(process, pipes, io).await.map_err(|status| failed(&status))?;
         code.ok_or(RuntimeError::TimedOut)
     }
@@ -99,6 +102,7 @@ impl Pipes {
 struct Command {
     inner: Arc<Inner>,
     id: String,
+    namespace: String,
     exec_id: String,
     dir: PathBuf,
     /// Goes on when the call is dropped: containerd would start the command all the same, and what has
@@ -163,7 +167,7 @@ impl Command {
             biased;
             exit = tasks.wait(connection.request(request)) => exit,
             () = tokio::time::sleep(io.timeout.unwrap_or(Duration::MAX)) => return Ok(None),
-            () = abandoned_over_limit(&io.stdout, &ABANDONED) => {
+            () = abandoned_over_limit(&io.stdout, &ABANDONED, &self.namespace) => {
                 if let Some(close) = close {
                     let closing = tasks.close_io(connection.request(close));
                     let _ = self.inner.answered(&self.id, closing).await;
@@ -204,9 +208,9 @@ impl Command {
 }
 
 /// Holds a permit from when the client disconnects. Returns only if there is none.
-async fn abandoned_over_limit(client: &mpsc::Sender<Bytes>, permits: &Semaphore) {
+async fn abandoned_over_limit(client: &mpsc::Sender<Bytes>, slots: &Slots, namespace: &str) {
     client.closed().await;
-    if let Ok(_permit) = permits.try_acquire() {
+    if let Some(_slot) = slots.try_acquire(namespace) {
         std::future::pending::<()>().await;
     }
 }
@@ -344,15 +348,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_limited_number_of_abandoned_commands_is_watched() {
-        let (permits, (client, output)) = (Semaphore::new(1), mpsc::channel(1));
-        let watch = || Box::pin(abandoned_over_limit(&client, &permits));
-        let mut commands = [watch(), watch()];
+    fn each_namespace_has_a_limited_number_of_abandoned_commands() {
+        let slots = Slots::new(2);
+        let (client, output) = mpsc::channel(1);
+        let watch = |namespace| Box::pin(abandoned_over_limit(&client, &slots, namespace));
+        let mut commands = ["shop", "shop", "bank"].map(watch);
         let mut released = || commands.each_mut().map(|one| one.now_or_never().is_some());
-        assert_eq!(released(), [false, false]);
+        assert_eq!(released(), [false, false, false]);
         drop(output);
-        assert_eq!(released(), [false, true]);
+        assert_eq!(released(), [false, true, false]);
         drop(commands);
-        assert_eq!(permits.available_permits(), 1);
+        assert!(slots.try_acquire("shop").is_some());
     }
 }

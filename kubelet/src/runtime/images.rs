@@ -33,6 +33,7 @@ use self::retention::Retention;
 use super::connection::{Connection, Lease, already_exists, ignore_not_found, is_not_found};
 use super::digest_cache::DigestCache;
 use super::reference::Reference;
+use crate::host::keyed_mutex::KeyedMutex;
 use crate::ports::image_store::Archive;
 use crate::ports::{Image, ImageConfig, RegistryAuth, RuntimeError};
 
@@ -68,7 +69,7 @@ pub(super) struct Images {
     resolved: DigestCache<Resolved>,
     /// Pulls under way: the same image is pulled once for everybody who wants it now.
     pulls: Mutex<HashMap<(String, String), WeakShared<Pull>>>,
-    blobs: super::keyed_mutex::KeyedMutex,
+    blobs: KeyedMutex,
     pull_settings: pull::Settings,
     cache_dir: Option<std::path::PathBuf>,
 }
@@ -84,7 +85,7 @@ impl Images {
             connection,
             resolved: DigestCache::default(),
             pulls: Mutex::default(),
-            blobs: super::keyed_mutex::KeyedMutex::default(),
+            blobs: KeyedMutex::default(),
             pull_settings: pull::Settings::new(config),
             cache_dir: config.pull.cache_dir.clone(),
         }

@@ -35,7 +35,6 @@ mod image_holder;
 mod image_store;
 mod images;
 mod inventory;
-mod keyed_mutex;
 pub mod keyring;
 pub(crate) mod labels;
 mod layer_usage;
@@ -81,6 +80,7 @@ pub use self::images::archive::format::{FormatError, TarStream};
 pub use self::images::limits::missing_bytes;
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
 pub use self::images::registry::CLUSTER_REGISTRY_HEADER;
+use crate::host::keyed_mutex::KeyedMutex;
 use crate::metrics::runtime_operation as timed;
 use crate::ports::{
     ContainerConfig, ContainerState, DiskUsage, ExecIo, Image, RegistryAuth, Resources, Runtime,
@@ -176,9 +176,9 @@ struct Inner {
     boot_id: String,
     up_since: std::time::SystemTime,
     /// One change of a container at a time.
-    locks: keyed_mutex::KeyedMutex,
+    locks: KeyedMutex,
     /// By sandbox ID: see `shim_group`.
-    shim_locks: keyed_mutex::KeyedMutex,
+    shim_locks: KeyedMutex,
     starts: Arc<crate::host::start_limit::StartLimit>,
     /// Locked while the first health check makes the choice.
     choice: Arc<tokio::sync::Mutex<handlers::Choice>>,
@@ -227,8 +227,8 @@ impl Containerd {
                 boot_id,
                 up_since: up_since.map_err(io("record the boot id in the state directory"))?,
                 starts: crate::host::start_limit::StartLimit::new(config.starts_at_once),
-                locks: keyed_mutex::KeyedMutex::default(),
-                shim_locks: keyed_mutex::KeyedMutex::default(),
+                locks: KeyedMutex::default(),
+                shim_locks: KeyedMutex::default(),
                 image_dir: tokio::sync::OnceCell::new(),
                 choice: Arc::new(handlers::Choice { shim: config.shim, crun: false }.into()),
                 start_failed: Notify::new(),

@@ -195,7 +195,9 @@ impl Inner {
         if self.shim_of(&id).await?.is_some() {
             volatile::apply(&mut request.rootfs);
         }
-        let _permit = self.starts.acquire(priority).await;
+        let kept = self.record(&id).await?;
+        let namespace = kept.as_ref().map_or("", |kept| &kept.record.namespace);
+        let _permit = self.starts.acquire(namespace, priority).await;
         let tasks = self.connection.tasks();
         let created = self.begun(&id, tasks.create(self.connection.request(request))).await;
         let again = match created {

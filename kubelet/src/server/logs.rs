@@ -16,9 +16,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::Service;
+use super::log_watch::LogWatch;
 use crate::host::cri_log::{Reader, Selection};
 use crate::host::edge;
-use crate::host::inotify::FolderWatch;
 use crate::host::last_logs::{self, LastLogs};
 use crate::ports::{ContainerState, Phase, PodRef, Runtime};
 
@@ -244,7 +244,7 @@ async fn stream(
 ) -> std::io::Result<()> {
     let watch = match (&following.container, path.parent()) {
         // Before the first read, so that nothing written after it is missed.
-        (Some(_), Some(folder)) => Some(FolderWatch::new(folder)?),
+        (Some(container), Some(folder)) => Some(LogWatch::new(folder, &container.pod.namespace)),
         _ => None,
     };
     let from = path.to_path_buf();

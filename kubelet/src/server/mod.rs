@@ -49,6 +49,7 @@ mod csi;
 pub mod exec;
 mod images;
 mod log_files;
+mod log_watch;
 pub mod logs;
 pub mod metrics;
 mod moves;

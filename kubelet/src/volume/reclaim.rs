@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Cache, Patch, Queue, Target, WriteOptions};
+use skiff_kit::fair::Slots;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{
     FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, VOLUME_PROTECTION, pending_clone_source,
 };
 use skiff_proto::{LabelSelector, ObjectKey, Quantity, Status, resource};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::claims::VolumesInUse;
@@ -32,9 +32,9 @@ use crate::host::edge;
 use crate::volume::{self, nfs, quota};
 
 /// Volumes that are worked on at once; each takes a thread. Folders and NFS shares are counted apart, so that
-/// a dead server holds up no folder.
-const AT_ONCE: usize = 4;
-const CLONES_AT_ONCE: usize = 2;
+/// a dead server holds up no folder. One namespace gets half of each, rounded up.
+const AT_ONCE: usize = 7;
+const CLONES_AT_ONCE: usize = 3;
 
 /// Resizes and reclaims this node's PersistentVolumes. `own_volumes` queues those to check.
 pub struct LocalVolumes {
@@ -67,10 +67,10 @@ impl LocalVolumes {
                     }
                 })
                 .start(&self.shutdown);
-        let (folders, shares) = (Semaphore::new(AT_ONCE), Semaphore::new(AT_ONCE));
+        let (folders, shares) = (Slots::new(AT_ONCE), Slots::new(AT_ONCE));
         // A clone needs its source.
         cache.synced().await;
-        let clones = Semaphore::new(CLONES_AT_ONCE);
+        let clones = Slots::new(CLONES_AT_ONCE);
         let reclaimer = Reclaimer { node: self, cache, folders, shares, clones };
         // At most one for each volume: the queue hands a key out again only when it is done.
         let mut under_way = FuturesUnordered::new();
@@ -202,9 +202,9 @@ impl LocalVolumes {
 struct Reclaimer<'a> {
     node: &'a LocalVolumes,
     cache: Arc<Cache<PersistentVolume>>,
-    folders: Semaphore,
-    shares: Semaphore,
-    clones: Semaphore,
+    folders: Slots,
+    shares: Slots,
+    clones: Slots,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -237,6 +237,7 @@ impl Reclaimer<'_> {
 
     async fn look_after(&self, entry: &Entry<PersistentVolume>) -> Result<(), ReclaimError> {
         let (node, volume) = (self.node, &*entry.value);
+        let namespace = volume.spec.claim_ref.as_ref().map_or("", |claim| &claim.namespace);
         if is_left(volume) {
             // A pod that was deleted by force is gone from the API while its containers still run.
             while let Some(free) = node.volumes_in_use.when_free(&volume.metadata.name) {
@@ -250,11 +251,11 @@ impl Reclaimer<'_> {
             if volume.metadata.deletion_timestamp.is_some() || volume.status.phase == "Released" {
                 return Ok(());
             }
-            let _turn = self.clones.acquire().await;
+            let _turn = self.clones.acquire(namespace).await;
             Box::pin(self.copy(entry, source)).await?;
         }
         let turns = if volume.spec.nfs.is_some() { &self.shares } else { &self.folders };
-        let _turn = turns.acquire().await;
+        let _turn = turns.acquire(namespace).await;
         // Boxed, so that volumes that wait for their turn take little memory.
         match is_left(volume) {
             true => Box::pin(node.reclaim(volume)).await,

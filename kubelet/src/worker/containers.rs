@@ -172,7 +172,7 @@ impl Containers {
         tracing::debug!(pod = %self.pod_ref, "container is configured");
         let thawed = self.handle.unless_stopping(holds.permit_start(&self.pod_ref.uid)).await;
         let Some(thawed) = thawed else { return };
-        let permit = (thawed, starts.acquire(Priority::High).await);
+        let permit = (thawed, starts.acquire(&self.pod_ref.namespace, Priority::High).await);
         let id = match runtime.create_container(sandbox, &config).await {
             Ok(id) => id,
             Err(why) => {

@@ -152,7 +152,7 @@ impl Sandbox {
         let names = etc::names(pod, &config.node_name, &config.cluster_domain);
         let hostname = etc::kernel_name(pod, &names).map_err(SyncError::Hostname)?;
         // Containers go before sandboxes, so that the first pods of a burst run early.
-        let _permit = self.deps.starts.acquire(Priority::Low).await;
+        let _permit = self.deps.starts.acquire(&self.pod_ref.namespace, Priority::Low).await;
         Box::pin(self.run(pod, attempt, handler, hostname)).await
     }
 

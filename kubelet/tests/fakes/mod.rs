@@ -97,9 +97,13 @@ impl Node {
 
     /// Creates a pod bound to this node.
     pub fn bind(&self, name: &str, spec: Value) {
+        self.bind_in("default", name, spec);
+    }
+
+    pub fn bind_in(&self, namespace: &str, name: &str, spec: Value) {
         let mut pod = json!({
             "apiVersion": "v1", "kind": "Pod",
-            "metadata": {"name": name, "namespace": "default", "generation": 1},
+            "metadata": {"name": name, "namespace": namespace, "generation": 1},
             "spec": spec,
         });
         pod["spec"]["nodeName"] = "node-1".into();

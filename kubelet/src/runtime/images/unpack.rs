@@ -17,11 +17,11 @@ use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
 use super::super::connection::{Connection, Lease, already_exists, ignore_not_found, is_not_found};
-use super::super::keyed_mutex::KeyedMutex;
 use super::content::unique;
 use super::limits::{self, Allowance, UnpackLimit};
 use super::workspace::{Feed, Staged, Workspace};
 use super::{Resolved, cache, content, flush, lease, manifest};
+use crate::host::keyed_mutex::KeyedMutex;
 
 /// The same as containerd's default for downloads.
 const PARALLEL_LAYERS: usize = 3;

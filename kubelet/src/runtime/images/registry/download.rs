@@ -16,8 +16,8 @@ use super::super::manifest::Descriptor;
 use super::super::workspace::Feed;
 use super::http::{Client, Fetch, HttpError};
 use super::{Failures, Registry, RegistryError, retry};
+use crate::host::keyed_mutex::KeyedMutex;
 use crate::runtime::connection::{Connection, Lease};
-use crate::runtime::keyed_mutex::KeyedMutex;
 
 /// Less than this is no progress, so a trickle of bytes cannot keep a pull alive.
 const MIN_PROGRESS_BYTES: u64 = 16 << 10;

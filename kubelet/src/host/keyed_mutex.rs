@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 #[derive(Default)]
-pub(super) struct KeyedMutex {
+pub struct KeyedMutex {
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
