@@ -1,7 +1,7 @@
 //! Limits the queries that wait for upstreams, so that those for a dead domain or server leave capacity for others.
 //!
-//! A group of queries gets another slot only while it has fewer than a fixed fraction of the free ones. So however
-//! many groups are stuck, some slots stay free, and a group without any always gets one.
+//! A group of queries gets another slot only while it has fewer than a fixed fraction of the free ones. A client
+//! always gets its first few, so even many pods together cannot keep another from the upstreams.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -17,6 +17,8 @@ const SLOTS: usize = 1000;
 const ROUTE_DIVISOR: usize = 1;
 /// Those for one domain may have a quarter of that, which is at most 200.
 const DOMAIN_DIVISOR: usize = 4;
+/// A client gets this many for each list of upstreams, even beyond `SLOTS`.
+const GUARANTEED: usize = 4;
 /// Names are in one domain if they end in this many equal labels.
 const DOMAIN_LABELS: usize = 2;
 
@@ -51,8 +53,9 @@ impl Slots {
             let hasher = taken.groups.hasher();
             let groups = [hasher.hash_one(route), hasher.hash_one(domain)];
             let [of_route, of_domain] = groups.map(|key| *taken.groups.get(&key).unwrap_or(&0));
-            let free = SLOTS - taken.total;
-            if of_route * ROUTE_DIVISOR < free && of_domain * DOMAIN_DIVISOR < free {
+            let free = SLOTS.saturating_sub(taken.total);
+            let has_part = of_route * ROUTE_DIVISOR < free && of_domain * DOMAIN_DIVISOR < free;
+            if has_part || of_route < GUARANTEED {
                 taken.total += 1;
                 groups.iter().for_each(|key| *taken.groups.entry(*key).or_default() += 1);
                 slot = Some(Slot { slots: self, groups });
@@ -113,5 +116,14 @@ mod tests {
         }
         drop(stuck);
         assert!(slots.0.borrow().groups.is_empty());
+    }
+
+    #[test]
+    fn many_flooding_pods_leave_slots_for_another() {
+        let slots = Slots::default();
+        let stuck: Vec<_> =
+            (0..109).flat_map(|pod| flood(&slots, pod, "", "www.domain-#.test")).collect();
+        assert!((SLOTS..SLOTS + 109 * GUARANTEED).contains(&stuck.len()), "{}", stuck.len());
+        assert_eq!(flood(&slots, 109, "", "www.example.org").len(), GUARANTEED);
     }
 }

@@ -16,8 +16,10 @@ use super::shares::Shares;
 use crate::resolver::{Asked, Resolver};
 use crate::wire::u16_at;
 
-/// Beyond these, new clients wait to be accepted.
+/// Beyond these, a new connection replaces one of the client that has the most.
 const MAX_CONNECTIONS: usize = 256;
+/// With those that are about to close. Beyond these, new clients wait to be accepted.
+const MAX_ACCEPTED: usize = 2 * MAX_CONNECTIONS;
 /// One client's are closed beyond these: others must not wait for them.
 const MAX_CONNECTIONS_PER_CLIENT: usize = 64;
 /// Beyond these, a connection's queries wait to be read.
@@ -36,17 +38,20 @@ pub async fn serve(
     stop: CancellationToken,
     close: CancellationToken,
 ) {
-    let shares = Shares::new(MAX_CONNECTIONS_PER_CLIENT);
+    let shares = Shares::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT);
     let handle = |stream, from: SocketAddr| {
         let (resolver, close, share) = (resolver.clone(), close.clone(), shares.take(from.ip()));
         async move {
-            let Some(_share) = share else { return };
+            let Some(share) = share else { return };
             // How a client ends its connection is its own affair.
-            let _ = converse(&resolver, stream, from, &close).await;
+            let _ = share
+                .displaced
+                .run_until_cancelled(converse(&resolver, stream, from, &close))
+                .await;
         }
     };
     let (stop, drain) = (stop.cancelled(), Duration::MAX);
-    skiff_kit::accept::serve_until("DNS", listener, MAX_CONNECTIONS, stop, drain, handle).await;
+    skiff_kit::accept::serve_until("DNS", listener, MAX_ACCEPTED, stop, drain, handle).await;
 }
 
 async fn converse(

@@ -161,11 +161,13 @@ async fn dnsperf_loses_no_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_takes_all_connections_keeps_no_other_out() {
+async fn clients_that_take_all_connections_keep_no_other_out() {
     let server = Server::start(json!({})).await;
     let mut greedy = Vec::new();
-    for _ in 0..300 {
-        greedy.push(TcpStream::connect(server.at).await.expect("connects"));
+    for host in (10..15).cycle().take(300) {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, host], 0).into()).expect("binds");
+        greedy.push(socket.connect(server.at).await.expect("connects"));
     }
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 2], 0).into()).expect("binds");
