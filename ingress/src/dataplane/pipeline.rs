@@ -23,8 +23,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
+use skiff_kit::fair::Slots;
 use skiff_kit::panics;
-use tokio::sync::Semaphore;
 
 use self::authorize::Allowed;
 pub use self::authorize::stopped;
@@ -66,8 +66,8 @@ pub struct Proxy {
     common: Arc<Common>,
     /// For mirrored requests, which outlive the original.
     this: Weak<Self>,
-    mirrored: Arc<Semaphore>,
-    compressors: Arc<Semaphore>,
+    mirrored: Slots,
+    compressors: Slots,
 }
 
 /// Where a request comes from.
@@ -118,8 +118,8 @@ impl Proxy {
             https_port,
             common,
             this: this.clone(),
-            mirrored: Arc::new(Semaphore::new(attempts::MAX_MIRRORED)),
-            compressors: Arc::new(Semaphore::new(compress::MAX_COMPRESSORS)),
+            mirrored: Slots::new(attempts::MAX_MIRRORED),
+            compressors: Slots::new(compress::MAX_COMPRESSORS),
         })
     }
 

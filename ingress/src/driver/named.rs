@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::first_list;
 
-/// Each is a stream of the agent's connection, which has a thousand. The kubelet needs the rest.
+/// Each is a stream of the agent's connection, which the kubelet needs too.
 const MAX_WATCHES: usize = 400;
 
 pub struct Named<T> {

@@ -16,8 +16,8 @@ use crate::dataplane::transport::message::{Request, Response};
 use crate::model::route::Route;
 use crate::model::route::filters::Filters;
 
-/// Mirrored requests in progress on one worker. More are not mirrored.
-pub const MAX_MIRRORED: usize = 128;
+/// Mirrored requests in progress on one worker, of which one namespace gets half. More are not mirrored.
+pub const MAX_MIRRORED: usize = 256;
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
 /// A mirror that falls further behind the backend is cut off.
 const MAX_MIRROR_LAG_FRAMES: usize = 16;
@@ -44,8 +44,8 @@ pub async fn forward(context: &Context<'_>, request: &mut Request) -> Response {
 
 fn mirror(context: &Context<'_>, filters: &Filters, request: &mut Request) {
     for mirror in filters.mirrors.iter().filter(|mirror| mirror.takes_next()) {
-        let permit = context.proxy.mirrored.clone().try_acquire_owned();
-        let (Some(proxy), Ok(permit)) = (context.proxy.this.upgrade(), permit) else { return };
+        let permit = context.proxy.mirrored.try_acquire(&context.route.source.namespace);
+        let (Some(proxy), Some(permit)) = (context.proxy.this.upgrade(), permit) else { return };
         let body = tee(&mut request.body);
         let (mut copy, mirror, client) =
             (request.with_body(body), mirror.clone(), context.downstream.client.clone());

@@ -161,7 +161,12 @@ async fn check_access(
             .proxy
             .common
             .passwords
-            .check(auth, variables.client.ip, variables.head.headers)
+            .check(
+                auth,
+                &context.route.source.namespace,
+                variables.client.ip,
+                variables.head.headers,
+            )
             .await;
         checked.map_err(|error| match error {
             BasicAuthError::Unauthorized => unauthorized([&auth.challenge].into_iter()),

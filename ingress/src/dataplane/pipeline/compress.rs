@@ -1,7 +1,6 @@
 //! Compresses response bodies with gzip or zstd.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -11,15 +10,16 @@ use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE,
     ETAG, HeaderValue, VARY,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use skiff_kit::fair::{Slot, Slots};
 
 use crate::dataplane::transport::body::{Body, Frame};
 use crate::dataplane::transport::message::{Response, decimal, elements};
 use crate::model::route::conditions::RequestHead;
 use crate::model::settings::Compression;
 
-/// Per worker. Each needs up to 1 MiB, so further responses are sent uncompressed.
-pub const MAX_COMPRESSORS: usize = 64;
+/// Per worker, and one namespace gets half. Each needs up to 1 MiB, so further responses are sent
+/// uncompressed.
+pub const MAX_COMPRESSORS: usize = 128;
 const ZSTD_LEVEL: i32 = 1;
 /// 128 KiB.
 const ZSTD_WINDOW_LOG: u32 = 17;
@@ -95,7 +95,8 @@ pub fn compress(
     coding: Option<Coding>,
     is_head: bool,
     settings: &Compression,
-    compressors: &Arc<Semaphore>,
+    compressors: &Slots,
+    namespace: &str,
 ) {
     if !(settings.gzip || settings.zstd) || !is_compressible(response, is_head, settings) {
         return;
@@ -106,7 +107,7 @@ pub fn compress(
     }
     let Some(coding) = coding else { return };
     if !is_head {
-        let Ok(permit) = compressors.clone().try_acquire_owned() else { return };
+        let Some(permit) = compressors.try_acquire(namespace) else { return };
         let Ok(encoder) = Encoder::new(coding, settings.gzip_level) else { return };
         response.body = encoded(std::mem::take(&mut response.body), encoder, permit);
     }
@@ -124,7 +125,7 @@ pub fn compress(
 }
 
 /// Flushes whenever the backend pauses, so that a streamed response is not held back.
-fn encoded(mut body: Body, mut encoder: Encoder, permit: OwnedSemaphorePermit) -> Body {
+fn encoded(mut body: Body, mut encoder: Encoder, permit: Slot) -> Body {
     let (mut trailers, mut is_flushed, mut turn_bytes) = (None, true, 0);
     Body::stream(None, move |cx| {
         let _permit = &permit;
@@ -186,5 +187,26 @@ impl Encoder {
             Self::Zstd(encoder) => (is_end.then(|| encoder.do_finish()), encoder.get_mut()),
         };
         finished.transpose().map(|_| std::mem::take(output).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::super::answer;
+    use super::*;
+
+    #[test]
+    fn unfinished_responses_of_one_namespace_leave_compressors_for_another() {
+        let compressors = Slots::new(4);
+        let settings = Compression { gzip: true, ..Compression::default() };
+        let responses = ["shop", "shop", "shop", "bank"].map(|namespace| {
+            let mut response = answer::text(StatusCode::OK, "x".repeat(1000));
+            compress(&mut response, Some(Coding::Gzip), false, &settings, &compressors, namespace);
+            response
+        });
+        let is_compressed = |response: &Response| response.headers.contains_key(CONTENT_ENCODING);
+        assert_eq!(responses.each_ref().map(is_compressed), [true, true, false, true]);
     }
 }

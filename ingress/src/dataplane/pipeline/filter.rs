@@ -86,6 +86,7 @@ impl ResponseFilters {
             self.is_head,
             &settings.compression,
             &context.proxy.compressors,
+            &context.route.source.namespace,
         );
         response
     }

@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HeaderValue};
+use skiff_kit::fair::Slots;
 use tokio::sync::Semaphore;
 
 use super::password::Users;
@@ -44,12 +45,13 @@ pub enum BasicAuthError {
 #[derive(Debug)]
 pub struct PasswordChecker {
     waiting: Arc<Limiter>,
-    running: Arc<Semaphore>,
+    /// Namespaces take turns, however many Ingresses they have.
+    running: Slots,
 }
 
 impl Default for PasswordChecker {
     fn default() -> Self {
-        Self { waiting: Arc::default(), running: Arc::new(Semaphore::new(1)) }
+        Self { waiting: Arc::default(), running: Slots::new(1) }
     }
 }
 
@@ -57,6 +59,7 @@ impl PasswordChecker {
     pub async fn check(
         &self,
         auth: &BasicAuth,
+        namespace: &str,
         client: IpAddr,
         headers: &HeaderMap,
     ) -> Result<(), BasicAuthError> {
@@ -70,7 +73,7 @@ impl PasswordChecker {
             self.waiting.hold((ingress, client), MAX_WAITING_PER_CLIENT).map_err(overloaded)?;
         let _of_ingress = self.waiting.hold(ingress, MAX_WAITING).map_err(overloaded)?;
         let _turn = auth.turn.acquire().await;
-        let (turn, users) = (self.running.clone().acquire_owned().await, auth.users.clone());
+        let (turn, users) = (self.running.acquire(namespace).await, auth.users.clone());
         let is_correct = tokio::task::spawn_blocking(move || {
             // The check keeps its turn even if the client disconnects.
             let _turn = turn;
@@ -87,4 +90,36 @@ fn credentials(headers: &HeaderMap) -> Option<(String, Vec<u8>)> {
     let (name, password) = (String::from_utf8(name.to_vec()).ok()?, password[1..].to_vec());
     let is_valid = scheme.eq_ignore_ascii_case("basic") && password.len() <= MAX_PASSWORD_BYTES;
     is_valid.then_some((name, password))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_many_ingresses_of_one_namespace_delay_another_by_one_check() {
+        let users = Arc::new(Users::from_htpasswd("ann:{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA="));
+        let new_ingress = |_| BasicAuth::new(users.clone(), HeaderValue::from_static("Basic"));
+        let ingresses: Vec<BasicAuth> = (0..4).map(new_ingress).collect();
+        let guess = format!("Basic {}", STANDARD.encode("ann:guess"));
+        let headers = HeaderMap::from_iter([(AUTHORIZATION, guess.parse().expect("a header"))]);
+        let checker = PasswordChecker::default();
+        let running = checker.running.try_acquire("shop");
+        let mut checks = Vec::new();
+        for (ingress, namespace) in ingresses.iter().zip(["shop", "shop", "shop", "bank"]) {
+            let client = [192, 0, 2, 1].into();
+            let mut check = Box::pin(checker.check(ingress, namespace, client, &headers));
+            assert!(poll!(&mut check).is_pending());
+            checks.push(check);
+        }
+        drop(running);
+        // A check that got its turn earlier than this would block the one that is awaited.
+        for next in [0, 3, 1, 2] {
+            let checked =
+                tokio::time::timeout(std::time::Duration::from_secs(60), &mut checks[next]);
+            assert_eq!(checked.await, Ok(Err(BasicAuthError::Unauthorized)), "check {next}");
+        }
+    }
 }
