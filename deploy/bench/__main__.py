@@ -26,6 +26,7 @@ from . import (
     restarts,
     routes,
     why,
+    writes,
 )
 from .host import Figures, require
 from .programs import program
@@ -34,7 +35,7 @@ from .rest import Size
 
 COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": peers.clean_build, "pull": peers.pull, "store": peers.store,
                                             "backup": backup.main, "envtest": envtest.main, "memory": memory.main, "publish": publish.main,
-                                            "move": move.main, "records": records.main}
+                                            "move": move.main, "records": records.main, "writes": writes.main}
 # These run on a temporary host.
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,

@@ -73,10 +73,10 @@ class Api:
         return events(version, self.send("GET", f"{path}?watch=1&resourceVersion={version}"))
 
     def token(self) -> str:
-        """Of a new service account that RBAC allows to use pods in all namespaces."""
+        """Of a new service account that RBAC allows to use pods and Events in all namespaces."""
         group = "rbac.authorization.k8s.io"
         self.create(manifest("v1", "ServiceAccount", "load"))
-        rule = {"apiGroups": [""], "resources": ["pods"], "verbs": ["create", "get", "list", "watch", "patch"]}
+        rule = {"apiGroups": [""], "resources": ["pods", "events"], "verbs": ["create", "get", "list", "watch", "patch"]}
         self.create(manifest(f"{group}/v1", "ClusterRole", "load", rules=[rule]), "")
         self.create(manifest(f"{group}/v1", "ClusterRoleBinding", "load", roleRef={"kind": "ClusterRole", "name": "load"},
                              subjects=[{"kind": "ServiceAccount", "namespace": "default", "name": "load"}]), "")
