@@ -309,12 +309,26 @@ def origin():
                 yield f"{label}: licence {package['license']} is not in deny.toml"
 
 
-def security_tests() -> Iterator[str]:
-    """Each test that SECURITY.md links to exists in the linked file."""
-    for name, file in re.findall(r"\[`(\w+)`\]\((\S+?\.rs)\)", (ROOT / "SECURITY.md").read_text()):
-        text = (ROOT / file).read_text() if (ROOT / file).is_file() else ""
+TEST_LINK = r"\[`(\w+)`\]\((\S+?\.rs)\)"
+
+
+def linked_tests(page: str) -> Iterator[str]:
+    """Each test that the page links to exists in the linked file."""
+    for name, file in re.findall(TEST_LINK, (ROOT / page).read_text()):
+        path = (ROOT / page).parent / file
+        text = path.read_text() if path.is_file() else ""
         if not re.search(rf"#\[(tokio::)?test\b.*\s+(#\[.*\s+)*(async )?fn {name}\(", text):
-            yield f"SECURITY.md: {file} has no test `{name}`"
+            yield f"{page}: {file} has no test `{name}`"
+
+
+def shared_resources() -> Iterator[str]:
+    """Each bound on what namespaces share links to a test."""
+    page = "docs/limits.md"
+    yield from linked_tests(page)
+    for rows in re.findall(r"(?m)\| Tests \|\n\|[-|]+\n((?:\|.*\n)+)", (ROOT / page).read_text()):
+        for row in rows.splitlines():
+            if not re.search(TEST_LINK, row):
+                yield f"{page}: the row \"{row.split('|')[1].strip()}\" links to no test"
 
 
 def main():
@@ -324,8 +338,9 @@ def main():
     faults |= {*layering("tools/inspect"), *layering("apiserver"), *layering("cluster"), *layering("controllers"), *layering("ingress")}
     faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local"), *layering("lib/shim")}
     faults |= {*layering("proxy"), *layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
-    faults |= {*client_dependencies(), *client_sources(sources), *security_tests(), *recursive_deletes(sources)}
     faults |= {*printed_commands(sources)}
+    faults |= {*client_dependencies(), *client_sources(sources), *recursive_deletes(sources)}
+    faults |= {*linked_tests("SECURITY.md"), *shared_resources()}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)
     if faults:
