@@ -66,9 +66,9 @@ NOT_FOR_THIS_SHELL = re.compile(r"[^`]*(`|</code>) (on (a|the) (server|nodes?)|w
 NOT_COMMANDS = {
     "tools/admin/src/manifests/prune.rs": "skiff status",  # A server's log.
     "tools/admin/src/registries.rs": "skiff image pull",  # A server's log.
-    "tools/admin/src/image.rs": "skiff image ...",  # For a node's shell.
     "tools/admin/src/snapshot.rs": 'skiff {}"',  # A version.
     "tools/admin/src/token.rs": "skiff {role} --server",  # The join command, for another machine.
+    "tools/cli/src/command_line.rs": '{} {}", program()',  # Names the command that is running.
     "tools/cli/src/resources.rs": "{program} get pod",  # An example of the syntax.
     "tools/cli/src/verbs/apply.rs": "{program} ",  # Names the verbs.
     "tools/cli/src/verbs/certificate.rs": "kubectl certificate",  # Stored, as kubectl does.

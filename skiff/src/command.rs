@@ -58,8 +58,6 @@ pub enum Command {
     Simulate(crate::run::simulate::SimulateArgs),
     /// Create an etcd, kube-apiserver and kubectl for an operator's Go tests
     Envtest(skiff_local::envtest::EnvtestArgs),
-    #[command(skip)]
-    Asset(crate::config::envtest::Asset),
     #[command(flatten)]
     Verb(skiff_cli::Verb),
 }
@@ -80,4 +78,22 @@ impl Command {
             _ => false,
         }
     }
+}
+
+/// Every command that can be run, with its path, such as `snapshot save`.
+#[cfg(test)]
+pub fn runnable(mut root: clap::Command) -> Vec<(String, clap::Command)> {
+    fn collect(parent: &clap::Command, prefix: &str, found: &mut Vec<(String, clap::Command)>) {
+        for command in parent.get_subcommands().filter(|command| command.get_name() != "help") {
+            let path = format!("{prefix}{}", command.get_name());
+            collect(command, &format!("{path} "), found);
+            if !command.is_subcommand_required_set() {
+                found.push((path, command.clone()));
+            }
+        }
+    }
+    root.build();
+    let mut found = Vec::new();
+    collect(&root, "", &mut found);
+    found
 }

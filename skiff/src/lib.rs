@@ -2,22 +2,26 @@
 
 mod command;
 mod config;
+mod global_flags;
 mod help;
 mod parent;
 #[cfg(test)]
 mod released;
 mod run;
 mod systemd;
+mod target;
 
 use std::process::ExitCode;
 
 use skiff_admin as admin;
+use skiff_cli::CommandLine;
 use skiff_host::limits::allow_many_files;
 use skiff_local::{demo, envtest, hints, local_cluster};
 
 use crate::command::{Cli, Command};
 use crate::config::ServerArgs;
 use crate::config::envtest::Asset;
+use crate::target::Target;
 
 #[global_allocator]
 static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
@@ -28,26 +32,40 @@ pub fn main() -> ExitCode {
     if std::env::var_os("CNI_COMMAND").is_some() {
         return skiff_cni::run_from_env();
     }
-    let cli = match skiff_cli::program() {
-        "kubectl" => {
-            let skiff_cli::Kubectl { global, verb } = skiff_cli::parse(&Default::default());
-            Cli { global, command: Command::Verb(verb.into()) }
-        }
-        _ => match Asset::parse() {
-            Some(asset) => Cli { global: Default::default(), command: Command::Asset(asset) },
-            None => skiff_cli::parse(&help::LAYOUT),
-        },
+    let outcome = if skiff_cli::program() == "kubectl" {
+        let (skiff_cli::Kubectl { global, verb }, line) = skiff_cli::parse(&Default::default());
+        run(Cli { global, command: Command::Verb(verb.into()) }, &line)
+    } else if let Some(asset) = Asset::parse() {
+        run_asset(asset)
+    } else {
+        let (cli, line) = skiff_cli::parse(&help::LAYOUT);
+        run(cli, &line)
     };
-    match run(cli) {
+    match outcome {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
         Err(error) => ExitCode::from(systemd::report_failure(&error)),
     }
 }
 
-fn run(cli: Cli) -> anyhow::Result<i32> {
+fn run(cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
+    line.check()?;
+    block_on(runtime(&cli.command)?, dispatch(cli, line))
+}
+
+/// The programs of envtest have the flags of etcd and kube-apiserver, and none of kubectl's.
+fn run_asset(asset: Asset) -> anyhow::Result<i32> {
+    allow_many_files();
+    block_on(skiff_kit::memory::server_runtime()?, async {
+        run::envtest::run(asset).await.map(|()| 0).map_err(run::address::restart_if_moved)
+    })
+}
+
+fn block_on(
+    runtime: tokio::runtime::Runtime,
+    work: impl Future<Output = anyhow::Result<i32>>,
+) -> anyhow::Result<i32> {
     skiff_kit::tls::install_provider();
-    let runtime = runtime(&cli.command)?;
-    let outcome = runtime.block_on(dispatch(cli));
+    let outcome = runtime.block_on(work);
     // A blocked thread, such as one that reads stdin, must not hold the process.
     runtime.shutdown_background();
     outcome
@@ -62,10 +80,6 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
             if keeps_serving(command) {
                 parent::fork()?;
             }
-            skiff_kit::memory::server_runtime()
-        }
-        Command::Asset(_) => {
-            allow_many_files();
             skiff_kit::memory::server_runtime()
         }
         _ => tokio::runtime::Builder::new_current_thread().enable_all().build(),
@@ -85,7 +99,14 @@ fn keeps_serving(command: &Command) -> bool {
     flag.is_some_and(|flag| flag.unwrap_or_else(systemd::is_present))
 }
 
-async fn dispatch(mut cli: Cli) -> anyhow::Result<i32> {
+async fn dispatch(mut cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
+    let local = match target::choose(line, &cli.global, &cli.command)? {
+        Target::Given => None,
+        Target::Local(cluster) => Some(cluster),
+        Target::Nodes(cluster, nodes) => {
+            return cluster.administer(nodes, line, cli.global.namespace.as_deref());
+        }
+    };
     if cli.command.gives_advice() {
         cli.global.local = hints::describe(&cli.global);
     }
@@ -93,7 +114,7 @@ async fn dispatch(mut cli: Cli) -> anyhow::Result<i32> {
     let outcome = match cli.command {
         Command::Server(args) => run::server::run(*args).await.map(|()| 0),
         Command::Agent(args) => run::agent::run(*args).await.map(|()| 0),
-        Command::Cluster(args) => local_cluster::run(&cli.global, args).await,
+        Command::Cluster(args) => local_cluster::run(&cli.global, line, args).await,
         Command::Token(args) => admin::token::run(&cli.global, args).await,
         Command::Store(args) => run::store::run(args, Default::default()).await.map(|()| 0),
         Command::Role(role) => run::standalone::run(&cli.global, role).await.map(|()| 0),
@@ -106,21 +127,25 @@ async fn dispatch(mut cli: Cli) -> anyhow::Result<i32> {
         Command::Member(args) => admin::member::run(args).await,
         Command::Cert(args) => admin::cert::run(&cli.global, args).await,
         Command::SecretsEncrypt(args) => admin::secrets_encrypt::run(args).await,
-        Command::Image(args) => {
-            let local_name = |global: &_| Some(local_cluster::Cluster::current(global)?.name);
-            admin::image::run(&cli.global, args, local_name).await
-        }
+        Command::Image(args) => admin::image::run(&cli.global, args, local.is_some()).await,
         Command::Check(args) if args.rootless => local_cluster::check().await,
+        Command::Check(args) if local.is_some() => {
+            Ok(admin::check::run_pods(&cli.global, args.node_name()).await)
+        }
         Command::Check(args) => Ok(admin::check::run(&cli.global, args.request()?).await),
         Command::Cleanup(args) => {
             skiff_kit::telemetry::init("warn");
             admin::cleanup::run(args.node()?, args.data).await
         }
-        Command::Kubeconfig(args) => admin::user::run(&cli.global, args),
+        Command::Kubeconfig(mut args) => {
+            if let Some(cluster) = local {
+                args = args.for_cluster(cluster.data_dir(), cluster.spec.api_url());
+            }
+            admin::user::run(&cli.global, args)
+        }
         Command::Demo(args) => demo::run(&cli.global, args).await,
         Command::Simulate(args) => run::simulate::run(&cli.global, args).await,
         Command::Envtest(args) => envtest::install(&args),
-        Command::Asset(asset) => run::envtest::run(asset).await.map(|()| 0),
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
     };
     outcome.map_err(|error| match &client {

@@ -4,3 +4,4 @@ mod claims;
 mod cleanup;
 mod controller_accounts;
 mod new_kind;
+mod targets;

@@ -25,6 +25,7 @@ static CLUSTER: OnceLock<ClusterTarget> = OnceLock::new();
 static BACKUPS: OnceLock<Flags> = OnceLock::new();
 static LOCAL_CLUSTERS: OnceLock<Flags> = OnceLock::new();
 static NODE: OnceLock<Flags> = OnceLock::new();
+static NODE_SHELL: OnceLock<Command> = OnceLock::new();
 
 /// Records the cluster of this process. Only the first call counts.
 pub fn set_cluster(target: impl FnOnce() -> ClusterTarget) {
@@ -44,6 +45,12 @@ pub fn set_node(flags: Flags) {
 /// Records where this process finds local clusters. Only the first call counts.
 pub fn set_local_clusters(flags: Flags) {
     LOCAL_CLUSTERS.get_or_init(|| flags);
+}
+
+/// Records that this process runs on a node of a local cluster, for a user outside of that node.
+pub fn set_node_shell(cluster: &str, node: &str) {
+    let shell = local_cluster(cluster, "shell").arg(node).words(SKIFF);
+    NODE_SHELL.get_or_init(|| shell);
 }
 
 fn with_cluster(build: impl FnOnce(&ClusterTarget) -> Command) -> Command {
@@ -80,7 +87,12 @@ pub fn erase_node() -> Command {
 
 /// A subcommand of `skiff cluster`, for the local clusters of this process.
 pub fn cluster(verb: &'static str) -> Command {
-    host("cluster").words(verb).with(LOCAL_CLUSTERS.get().unwrap_or(&Flags::default()))
+    host("cluster").words(verb).with(&local_clusters())
+}
+
+/// Where this process finds local clusters.
+pub fn local_clusters() -> Flags {
+    LOCAL_CLUSTERS.get().cloned().unwrap_or_default()
 }
 
 /// A subcommand of `skiff cluster` that takes the name of a local cluster as a flag.
@@ -90,5 +102,5 @@ pub fn local_cluster(name: &str, verb: &'static str) -> Command {
 
 /// A command of `skiff` whose target the caller adds, such as a data directory.
 pub fn host(verb: &'static str) -> Command {
-    Command::new(SKIFF).words(verb)
+    NODE_SHELL.get().cloned().unwrap_or_else(|| Command::new(SKIFF)).words(verb)
 }

@@ -47,6 +47,10 @@ pub struct CheckArgs {
 }
 
 impl CheckArgs {
+    pub fn node_name(&self) -> Option<&str> {
+        self.machine.node_name.as_deref()
+    }
+
     pub fn request(self) -> anyhow::Result<Request> {
         let is_named = self.machine.node_name.is_some();
         let flags = ServerArgs {

@@ -43,19 +43,7 @@ pub const LAYOUT: Layout = Layout {
         ),
     ],
     examples: EXAMPLES,
-    without_client_flags: &[
-        "server",
-        "agent",
-        "envtest",
-        "check",
-        "cleanup",
-        "member",
-        "snapshot",
-        "backup",
-        "secrets-encrypt",
-        "kubeconfig",
-        "store",
-    ],
+    usages: crate::global_flags::USAGES,
 };
 
 #[rustfmt::skip]

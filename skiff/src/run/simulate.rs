@@ -35,7 +35,6 @@ pub struct SimulateArgs {
 }
 
 pub async fn run(global: &Global, args: SimulateArgs) -> anyhow::Result<i32> {
-    ensure!(global.namespace.is_none(), "nodes run the pods of all namespaces: remove --namespace");
     ensure!(
         global.request_timeout.is_none(),
         "the simulator has its own time limit for each request: remove --request-timeout"

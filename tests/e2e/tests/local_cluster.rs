@@ -38,6 +38,11 @@ fn clones_are_consistent_and_independent() {
 }
 
 #[test]
+fn administration_commands_act_on_the_cluster_of_the_context() {
+    run("administration");
+}
+
+#[test]
 fn advice_fits_a_local_cluster() {
     run("hints");
 }

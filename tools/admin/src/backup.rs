@@ -144,14 +144,7 @@ pub async fn run(
     server: ServerFile,
 ) -> anyhow::Result<i32> {
     match *args.command {
-        BackupCommand::Create(args) => {
-            if namespace.is_some() {
-                eprintln!(
-                    "Warning: --namespace has no effect, because a backup has all namespaces: see --exclude"
-                );
-            }
-            create(args, server).await?;
-        }
+        BackupCommand::Create(args) => create(args, server).await?,
         BackupCommand::List(args) => spawn_blocking(move || list(args, server)).await??,
         BackupCommand::Verify(args) => verify(args, server).await?,
         BackupCommand::Restore(args) => restore::run(args, namespace, server).await?,

@@ -15,7 +15,6 @@ use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
 use skiff_cluster::certificates::ADMIN;
 use skiff_cluster::claims;
-use skiff_cluster::directories::DATA_DIR;
 use skiff_kit::pki::signing::key_hash;
 use skiff_kit::pki::{self, expires_at, renew_at};
 use skiff_kit::tls::peer;
@@ -24,6 +23,8 @@ use skiff_proto::go_duration::GoDuration;
 use skiff_proto::grpc::join::change_authorities_request::Step;
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::grpc::join::{ChangeAuthoritiesRequest, RevokeRequest};
+
+use crate::node_dirs::NodeDirArgs;
 
 /// Below the data folder: of a server, and of an agent.
 const FOLDERS: [&str; 2] = ["tls", "agent"];
@@ -38,12 +39,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct CertArgs {
     #[command(subcommand)]
     command: Cert,
-    /// Data directory of the server or agent
-    #[arg(long, global = true, default_value = DATA_DIR, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Run directory of the server or agent
-    #[arg(long, global = true, default_value = "/run/skiff", value_name = "DIR")]
-    run_dir: PathBuf,
+    #[command(flatten)]
+    dirs: NodeDirArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -76,8 +73,18 @@ struct RotateCa {
 
 pub async fn run(global: &Global, args: CertArgs) -> anyhow::Result<i32> {
     match &args.command {
-        Cert::List => list(&args.data_dir)?,
-        Cert::Rotate => rotate(&args).await?,
+        Cert::List => {
+            args.dirs.check_known()?;
+            list(&args.dirs.data_dir())?;
+        }
+        Cert::Rotate => {
+            args.dirs.check_known()?;
+            // The signal would go to the other node. A stopped node renews at its next start.
+            if claims::holder(&args.dirs.run_dir()).is_some() {
+                args.dirs.check_same_node()?;
+            }
+            rotate(&args.dirs.data_dir(), &args.dirs.run_dir()).await?;
+        }
         Cert::RotateCa(args) => return rotate_ca(global, args).await,
         Cert::Revoke { users } => revoke(global, users).await?,
     }
@@ -199,10 +206,10 @@ fn row(path: &Path, text: &str, now: SystemTime) -> anyhow::Result<Vec<String>> 
     Ok(vec![name, whose.common_name, group, renewed, Timestamp::seconds(ends).to_string(), left])
 }
 
-async fn rotate(args: &CertArgs) -> anyhow::Result<()> {
-    let before = certificates(&args.data_dir)?;
+async fn rotate(data_dir: &Path, run_dir: &Path) -> anyhow::Result<()> {
+    let before = certificates(data_dir)?;
     for name in ISSUED {
-        let path = args.data_dir.join("tls").join(name).with_extension("crt");
+        let path = data_dir.join("tls").join(name).with_extension("crt");
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(error).with_context(|| format!("remove {}", path.display()));
@@ -210,17 +217,17 @@ async fn rotate(args: &CertArgs) -> anyhow::Result<()> {
             _ => {}
         }
     }
-    let Some(pid) = claims::holder(&args.run_dir) else {
+    let Some(pid) = claims::holder(run_dir) else {
         tell(format_args!(
             "No skiff process is using {}. A server issues new certificates when it next starts.\n",
-            args.run_dir.display()
+            run_dir.display()
         ));
         return Ok(());
     };
     kill(Pid::from_raw(pid), Signal::SIGHUP)
         .with_context(|| format!("send SIGHUP to process {pid}"))?;
     let deadline = SystemTime::now() + PATIENCE;
-    while !renewed(&before, &args.data_dir) {
+    while !renewed(&before, data_dir) {
         anyhow::ensure!(
             SystemTime::now() < deadline,
             "process {pid} did not renew its certificates within {PATIENCE:?} and keeps retrying; see its log for \
@@ -228,7 +235,7 @@ async fn rotate(args: &CertArgs) -> anyhow::Result<()> {
         );
         tokio::time::sleep(PAUSE).await;
     }
-    list(&args.data_dir)
+    list(data_dir)
 }
 
 async fn revoke(global: &Global, users: &[String]) -> anyhow::Result<()> {

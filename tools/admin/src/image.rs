@@ -17,8 +17,10 @@ use skiff_cli::out::{print, tell};
 use skiff_kubelet::image::manage::short_id;
 use skiff_kubelet::ports::image_store::{Archive, ImageStore};
 use skiff_kubelet::runtime::{Config, Containerd};
+use skiff_kubelet::setup::own_containerd;
 
 use self::remote::NodeArgs;
+use crate::node_dirs::NodeDirArgs;
 use crate::registries::RegistryArgs;
 
 const DEFAULT_SOCKET: &str = "/run/skiff/containerd/containerd.sock";
@@ -28,20 +30,11 @@ const STDIN: &str = "-";
 pub struct ImageArgs {
     #[command(subcommand)]
     command: Image,
-    /// Path of the containerd socket
-    #[arg(
-        long,
-        global = true,
-        default_value = DEFAULT_SOCKET,
-        value_name = "SOCKET"
-    )]
-    containerd_address: PathBuf,
-    /// Data directory of the server or agent
-    #[arg(long, global = true, default_value = "/var/lib/skiff", value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Run directory of the server or agent
-    #[arg(long, global = true, default_value = "/run/skiff", value_name = "DIR")]
-    run_dir: PathBuf,
+    /// Path of the containerd socket [default: <run-dir>/containerd/containerd.sock]
+    #[arg(long, global = true, value_name = "SOCKET")]
+    containerd_address: Option<PathBuf>,
+    #[command(flatten)]
+    dirs: NodeDirArgs,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -102,10 +95,11 @@ struct Names {
     images: Vec<String>,
 }
 
+/// In a local cluster, `import`, `list` and `remove` act on all nodes.
 pub async fn run(
     global: &skiff_cli::Global,
     args: ImageArgs,
-    local_cluster_name: fn(&skiff_cli::Global) -> Option<String>,
+    is_local_cluster: bool,
 ) -> anyhow::Result<i32> {
     if let Image::Import { archives, .. } = &args.command {
         anyhow::ensure!(
@@ -113,14 +107,12 @@ pub async fn run(
             "name an archive, or pipe one in, such as the output of `docker save IMAGE`"
         );
     }
-    let is_default_socket = args.containerd_address == Path::new(DEFAULT_SOCKET);
-    let local_cluster = is_default_socket.then(|| local_cluster_name(global)).flatten();
     if let Image::Import { nodes, .. } | Image::List { nodes, .. } | Image::Remove { nodes, .. } =
         &args.command
-        && (nodes.is_set() || local_cluster.is_some())
+        && (nodes.is_set() || is_local_cluster)
     {
         anyhow::ensure!(
-            args.containerd_address == Path::new(DEFAULT_SOCKET),
+            args.containerd_address.as_ref().is_none_or(|path| path == Path::new(DEFAULT_SOCKET)),
             "--containerd-address cannot be used with --all-nodes, --node or --selector"
         );
         let request = async {
@@ -141,25 +133,26 @@ pub async fn run(
             None => request.await,
         };
     }
-    if let Some(name) = local_cluster {
-        let shell = skiff_command::local_cluster(&name, "shell").words("server-1 skiff image ...");
-        anyhow::bail!("run this command on a node of the local cluster: {shell}");
-    }
+    let data_dir = args.dirs.data_dir();
+    let run_dir = args.dirs.run_dir();
+    let socket = match args.containerd_address {
+        Some(socket) => socket,
+        None => {
+            args.dirs.check_same_node()?;
+            own_containerd(&data_dir, &run_dir).socket()
+        }
+    };
     let hint = match args.command {
         Image::Import { .. } => ". To import through the API server, add --all-nodes or --node",
         Image::List { .. } | Image::Remove { .. } => ". For other nodes, add --all-nodes or --node",
         _ => "",
     };
     let pull = match &args.command {
-        Image::Pull { registries, .. } => registries.clone().or_published(&args.run_dir),
+        Image::Pull { registries, .. } => registries.clone().or_published(&run_dir),
         _ => RegistryArgs::default(),
     };
-    let config = Config {
-        pull: pull.pull_options(),
-        state_dir: args.run_dir,
-        data_dir: args.data_dir,
-        ..Config::new(&args.containerd_address)
-    };
+    let config =
+        Config { pull: pull.pull_options(), state_dir: run_dir, data_dir, ..Config::new(&socket) };
     let runtime = Containerd::connect(config).await.map_err(|error| {
         anyhow::anyhow!(
             "{error}; check that skiff is running on this host, or set --containerd-address{hint}"

@@ -9,6 +9,7 @@ pub mod image;
 mod image_pull;
 pub mod manifests;
 pub mod member;
+pub mod node_dirs;
 pub mod registries;
 pub mod s3;
 pub mod secrets_encrypt;

@@ -15,7 +15,7 @@ use skiff_backup::target::{self, Target};
 use skiff_backup::volumes::backup_of;
 use skiff_cli::out::print;
 use skiff_cli::table;
-use skiff_cluster::directories::DATA_DIR;
+use skiff_cluster::directories::{DATA_DIR, is_data_dir};
 use skiff_cluster::node_name;
 use skiff_proto::{Timestamp, duration};
 use skiff_store::{Config, Identity, InitialMember, SnapshotStatus};
@@ -254,6 +254,27 @@ fn place(
     Ok(Target::Directory(directory(dir, data_dir)))
 }
 
+impl PlaceArgs {
+    /// A server has no snapshot directory before its first snapshot. Anywhere else, a missing one
+    /// means that the command looks in the wrong place.
+    fn existing(&self, server: ServerFile) -> anyhow::Result<Target> {
+        let data_dir = &self.data_dir;
+        let target = place(&self.s3, self.snapshot_dir.clone(), data_dir, server)?;
+        if let Target::Directory(dir) = &target
+            && self.snapshot_dir.is_none()
+            && dir.try_exists().is_ok_and(|exists| !exists)
+        {
+            ensure!(
+                is_data_dir(data_dir) && !data_dir.join("agent").exists(),
+                "{} is not a server's data directory: run this on a server, or set --data-dir or \
+                 --snapshot-dir",
+                data_dir.display()
+            );
+        }
+        Ok(target)
+    }
+}
+
 /// Where a file is, and its name there. A file in the bucket may be given by its location, as `skiff status` shows it.
 fn locate(file: &Path, s3: &S3Args, server: ServerFile) -> anyhow::Result<(Target, String)> {
     let text = file.to_string_lossy();
@@ -379,8 +400,7 @@ fn restore(args: RestoreArgs, server: ServerFile) -> anyhow::Result<()> {
 }
 
 fn list(args: &PlaceArgs, server: ServerFile) -> anyhow::Result<()> {
-    let target = place(&args.s3, args.snapshot_dir.clone(), &args.data_dir, server)?
-        .check_mounted(&args.data_dir)?;
+    let target = args.existing(server)?.check_mounted(&args.data_dir)?;
     let mut entries: Vec<_> =
         stored_snapshots(&target)?.map(|entry| (Name::parse(&entry.name), entry)).collect();
     // A restore raises the revision, so the newest snapshot is last, whatever the clocks showed.
@@ -404,9 +424,7 @@ async fn delete(
     server: ServerFile,
     choose: impl FnOnce(Vec<String>) -> anyhow::Result<Vec<String>> + Send + 'static,
 ) -> anyhow::Result<()> {
-    let target = place(&args.s3, args.snapshot_dir, &args.data_dir, server)?
-        .absolute()
-        .check_mounted(&args.data_dir)?;
+    let target = args.existing(server)?.absolute().check_mounted(&args.data_dir)?;
     let work = move || {
         let names = choose(stored_snapshots(&target)?.map(|entry| entry.name).collect())?;
         let mut deleted = Vec::new();

@@ -12,7 +12,7 @@ use skiff_backup::volumes::trash::{self, Trashed, Undeleted};
 use skiff_backup::volumes::{BackupError, Cluster, Progress, format_bytes};
 use skiff_cli::out::{print, tell};
 use skiff_cli::{Global, connect, table};
-use skiff_proto::duration;
+use skiff_proto::{ObjectKey, duration};
 
 use crate::backup::with_progress;
 
@@ -93,6 +93,7 @@ async fn move_claims(global: &Global, args: MoveArgs) -> anyhow::Result<()> {
     let ((api, namespace), rest) = (connect::api(global).await?, connect::rest(global)?);
     let claims = args.names.iter().map(|name| trash::claim_key(name, &namespace));
     let claims = Vec::from_iter(claims.collect::<BTreeSet<_>>());
+    claims.iter().try_for_each(|claim| check_namespace(global.namespace.as_deref(), claim))?;
     with_progress(move |progress| {
         let (cluster, node) = (Cluster::new(api, rest, progress.interrupt.clone()), &args.to);
         let request = Request { claims: &claims, node, restart_pods: args.restart_pods };
@@ -134,17 +135,43 @@ async fn in_trash(
             only_namespace.is_none() || namespace == only_namespace
         };
         let listed: Vec<_> = all.iter().filter(is_listed).collect();
+        let names = match &command {
+            TrashCommand::Trash => &[][..],
+            TrashCommand::Purge(args) => &args.names,
+            // The data may come from another namespace.
+            TrashCommand::Undelete(UndeleteArgs { to: Some(to), .. })
+                if to.split_once('/').is_some_and(|(own, _)| own == namespace) =>
+            {
+                &[]
+            }
+            TrashCommand::Undelete(args) => &args.names,
+        };
+        for claim in select(names)?.iter().filter_map(|trashed| trashed.entry.claim()) {
+            if let Err(error) = check_namespace(only_namespace.as_deref(), &claim) {
+                return Ok(Err(error));
+            }
+        }
         match command {
             TrashCommand::Trash => show(&listed, errors.is_empty()),
             TrashCommand::Purge(PurgeArgs { all: true, .. }) => purge(&cluster, &listed, progress)?,
             TrashCommand::Purge(args) => purge(&cluster, &select(&args.names)?, progress)?,
             TrashCommand::Undelete(args) => {
-                return undelete(&cluster, &select(&args.names)?, &args, progress).map(|()| 0);
+                return undelete(&cluster, &select(&args.names)?, &args, progress).map(|()| Ok(0));
             }
         }
-        Ok(i32::from(!errors.is_empty()))
+        Ok(Ok(i32::from(!errors.is_empty())))
     })
-    .await
+    .await?
+}
+
+/// `flag` is the value of `--namespace`.
+fn check_namespace(flag: Option<&str>, claim: &ObjectKey) -> anyhow::Result<()> {
+    ensure!(
+        flag.is_none_or(|namespace| *claim.namespace == *namespace),
+        "the claim {claim} is not in the namespace of --namespace, so nothing was changed: remove \
+         that flag, or name another claim"
+    );
+    Ok(())
 }
 
 /// Text from a node may have control characters.

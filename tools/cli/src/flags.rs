@@ -6,12 +6,13 @@ use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, Command, Error, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Command, Error, Parser, Subcommand};
 
 use crate::Verb;
 
 /// Reads a command line: as `clap` has it, or else as Go's programs would.
-pub fn read<C: Parser>(words: &[OsString]) -> Result<C, Error> {
+pub fn read<C: Parser>(words: &[OsString]) -> Result<(C, ArgMatches), Error> {
+    let convert = |found: ArgMatches| Ok::<_, Error>((C::from_arg_matches(&found)?, found));
     let words = &without_empty(C::command, words);
     let alone = alone(&C::command(), words);
     let verb = alone.iter().flat_map(Command::get_subcommands).next().map(Command::get_name);
@@ -21,10 +22,13 @@ pub fn read<C: Parser>(words: &[OsString]) -> Result<C, Error> {
         return Ok(read);
     }
     let alone = alone.and_then(|verb| verb.try_get_matches_from(words).ok());
-    if let Some(read) = alone.and_then(|found| C::from_arg_matches(&found).ok()) {
+    if let Some(read) = alone.and_then(|found| convert(found).ok()) {
         return Ok(read);
     }
-    C::try_parse_from(words).or_else(|refused| {
+    let strict = C::command().try_get_matches_from(words);
+    let strict =
+        strict.and_then(|found| convert(found).map_err(|error| error.format(&mut C::command())));
+    strict.or_else(|refused| {
         if !refused.use_stderr() {
             // What somebody asked for: help.
             return Err(refused);
@@ -32,7 +36,7 @@ pub fn read<C: Parser>(words: &[OsString]) -> Result<C, Error> {
         let command = lenient(whole(C::command()));
         let words = names_first(&command, words);
         let matches = command.try_get_matches_from(words);
-        let read = matches.and_then(|found| C::from_arg_matches(&found));
+        let read = matches.and_then(convert);
         // Of two refusals the first names flags as the help does.
         read.map_err(|error| if error.use_stderr() { refused } else { error })
     })
@@ -216,7 +220,7 @@ mod tests {
 
     fn read(line: &str) -> Result<Kubectl, String> {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        super::read(&words).map_err(|error| error.to_string())
+        super::read(&words).map(|(read, _)| read).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -7,12 +7,14 @@
 
 mod colour;
 pub mod columns;
+mod command_line;
 pub mod connect;
 mod editor;
 pub mod explain;
 mod flags;
 use skiff_proto::go_duration as duration;
 mod global;
+pub mod global_flags;
 use skiff_kinds::gojson;
 pub mod gotemplate;
 pub mod help;
@@ -39,8 +41,9 @@ use clap::{Parser, Subcommand};
 pub use skiff_inspect::goyaml;
 use skiff_inspect::{describe, rules, tabs};
 
+pub use command_line::CommandLine;
 pub use global::{Global, program};
-pub use plugin::parse;
+pub use plugin::{parse, try_parse};
 pub use verbs::run;
 
 /// What `skiff VERB` can do with a cluster. The flags of a verb are put together only when it is

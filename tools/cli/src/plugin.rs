@@ -10,7 +10,7 @@ use clap::error::{ContextKind, ErrorKind};
 use crate::help::Layout;
 use crate::out::{errln, outln};
 use crate::verbs::completion;
-use crate::{flags, platform, program};
+use crate::{CommandLine, flags, platform, program};
 
 const PREFIX: &str = "kubectl-";
 
@@ -67,11 +67,10 @@ fn within(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// The command line. What is no verb goes to the plugin of that name, if there is one.
-pub fn parse<C: clap::Parser>(layout: &Layout) -> C {
-    completion::remember(C::command);
+pub fn parse<C: clap::Parser>(layout: &Layout) -> (C, CommandLine) {
+    completion::remember(C::command, *layout);
     let words: Vec<OsString> = std::env::args_os().collect();
-    flags::read(&words).unwrap_or_else(|error| {
-        let error = layout.format_help(error, C::command, &words);
+    try_parse(layout, &words).unwrap_or_else(|error| {
         if error.kind() == ErrorKind::InvalidSubcommand {
             let words = words.get(1..).unwrap_or_default();
             if let Some((path, rest)) = find(words, &folders()) {
@@ -91,6 +90,17 @@ pub fn parse<C: clap::Parser>(layout: &Layout) -> C {
         }
         error.exit()
     })
+}
+
+/// Like [`parse`], without plugins. A request for help is an error with its text.
+pub fn try_parse<C: clap::Parser>(
+    layout: &Layout,
+    words: &[OsString],
+) -> Result<(C, CommandLine), clap::Error> {
+    match flags::read(words) {
+        Ok((parsed, matches)) => Ok((parsed, CommandLine::new(C::command, layout, matches))),
+        Err(error) => Err(layout.format_help(error, C::command, words)),
+    }
 }
 
 /// `a b c` is `kubectl-a-b-c`, or `kubectl-a-b` with the argument `c`; and where its arguments begin.

@@ -37,13 +37,14 @@ pub fn main() -> ExitCode {
 }
 
 fn run_command_line() -> anyhow::Result<i32> {
-    let (global, verb) = if global::program_or("skiffctl") == "kubectl" {
-        let Kubectl { global, verb } = parse(&Layout::default());
-        (global, verb)
+    let (global, verb, line) = if global::program_or("skiffctl") == "kubectl" {
+        let (Kubectl { global, verb }, line) = parse(&Layout::default());
+        (global, verb, line)
     } else {
-        let Skiffctl { global, verb } = parse(&Layout::default());
-        (global, verb)
+        let (Skiffctl { global, verb }, line) = parse(&Layout::default());
+        (global, verb, line)
     };
+    line.check()?;
     skiff_kit::tls::install_provider();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(run(global, verb.into()));

@@ -289,5 +289,7 @@ END
 hints() { . ./hints.sh; }
 # shellcheck source=/dev/null
 images() { . ./images.sh; }
+# shellcheck source=/dev/null
+administration() { . ./administration.sh; }
 
 "$1"

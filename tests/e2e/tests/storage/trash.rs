@@ -112,6 +112,8 @@ fn a_deleted_namespace_gets_its_data_back_on_any_node() {
             "{listed}"
         );
         assert_eq!(run(cluster, "-n default volume purge --all"), "");
+        fails(cluster, &format!("-n default volume purge {replaced}"), "not in the namespace");
+        fails(cluster, "-n default volume move shop/data-db-0 --to node-1", "not in the namespace");
         run(cluster, &format!("volume purge {replaced}"));
         assert_eq!(run(cluster, "volume trash"), "");
     }

@@ -79,6 +79,14 @@ impl RestoreArgs {
     fn scope(&self, namespace: Option<&str>) -> anyhow::Result<Scope> {
         let pair = |text: &String| text.split_once('/').map(|(a, b)| (a.to_owned(), b.to_owned()));
         let overwrite = self.overwrite;
+        if let Some((namespace, claim)) = namespace.zip(self.claim.as_ref()) {
+            let is_in_it = |key: &String| pair(key).is_some_and(|(own, _)| own == namespace);
+            ensure!(
+                is_in_it(self.to_claim.as_ref().unwrap_or(claim)),
+                "the claim to restore is not in the namespace of --namespace: remove that flag, and \
+                 write the claim as NAMESPACE/NAME"
+            );
+        }
         Ok(match (&self.claim, &self.to_dir) {
             (Some(key), Some(dir)) => Scope::Files(key.clone(), dir.clone()),
             (Some(key), None) => {

@@ -100,12 +100,20 @@ pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
     if let Ok(node) = &request.node {
         findings.extend(node.listening_ports.iter().map(|(port, what)| free(*port, what)));
         if request.pods {
-            let found = pods::check(global, &node.name, request.is_named).await;
-            let failed = |error| vec![Finding::Missing("probe pods".into(), format!("{error:#}"))];
-            findings.extend(found.unwrap_or_else(failed));
+            findings.extend(probe_pods(global, &node.name, request.is_named).await);
         }
     }
     report(&findings)
+}
+
+/// Only the tests of `--pods`, for a local cluster.
+pub async fn run_pods(global: &skiff_cli::Global, node: Option<&str>) -> i32 {
+    report(&probe_pods(global, node.unwrap_or("server-1"), node.is_some()).await)
+}
+
+async fn probe_pods(global: &skiff_cli::Global, node: &str, is_named: bool) -> Vec<Finding> {
+    let failed = |error| vec![Finding::Missing("probe pods".into(), format!("{error:#}"))];
+    pods::check(global, node, is_named).await.unwrap_or_else(failed)
 }
 
 /// Returns the exit code.

@@ -53,7 +53,17 @@ pub struct KubeconfigArgs {
     output: Option<PathBuf>,
 }
 
+impl KubeconfigArgs {
+    /// For a cluster whose server keeps its data in `data_dir`, and is reached at `url`.
+    pub fn for_cluster(self, data_dir: PathBuf, url: String) -> Self {
+        Self { data_dir, server: self.server.or(Some(url)), ..self }
+    }
+}
+
 pub fn run(global: &Global, args: KubeconfigArgs) -> anyhow::Result<i32> {
+    if !args.merge && global.namespace.is_some() {
+        skiff_cli::out::tell(format_args!("Warning: --namespace has no effect without --merge\n"));
+    }
     if args.group.len() > 1 {
         bail!(
             "a certificate can name only one group: pass --group once, or bind roles to the user"

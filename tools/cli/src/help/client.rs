@@ -1,8 +1,10 @@
 //! The groups and examples of the client commands.
 
 use super::{Example, Layout};
+use crate::global_flags;
 
-pub const CLIENT: Layout = Layout { groups: GROUPS, examples: EXAMPLES, without_client_flags: &[] };
+pub const CLIENT: Layout =
+    Layout { groups: GROUPS, examples: EXAMPLES, usages: global_flags::CLIENT };
 
 const GROUPS: &[(&str, &[&str])] = &[
     ("Basic commands", &["get", "create", "run", "expose", "set", "edit", "delete", "explain"]),

@@ -7,22 +7,24 @@ mod client;
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, Error};
 
 use client::CLIENT;
+
+use crate::global_flags::Usage;
 
 /// Width of a description. clap indents it by 10 columns.
 const TEXT_WIDTH_COLUMNS: usize = 88;
 
 /// What a program adds to the help of the client commands.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Layout {
     /// Headings of the top-level help, each with the names of its commands.
     pub groups: &'static [(&'static str, &'static [&'static str])],
     pub examples: &'static [Example],
-    /// Commands that accept the client flags but do not use them.
-    pub without_client_flags: &'static [&'static str],
+    /// The global flags of each command.
+    pub usages: &'static [Usage],
 }
 
 /// A command, a comment, and the arguments that follow the command's name.
@@ -40,6 +42,16 @@ impl Layout {
         self.examples.iter().chain(CLIENT.examples)
     }
 
+    /// The program's declarations of global flags, and then those of the client.
+    pub fn all_usages(&self) -> impl Iterator<Item = &'static Usage> {
+        self.usages.iter().chain(CLIENT.usages)
+    }
+
+    /// `path` is a command with its subcommands, such as `snapshot save`.
+    pub fn usage_of(&self, path: &str) -> Option<&'static Usage> {
+        self.all_usages().find(|usage| usage.covers(path))
+    }
+
     /// Returns the complete command tree, with its help laid out.
     pub fn apply(&self, root: Command) -> Command {
         let root = crate::flags::whole(root);
@@ -52,12 +64,12 @@ impl Layout {
             self.command_list(&root)
         );
         root.help_template(template).mut_args(wrap_help).mut_subcommands(|command| {
-            let hide_client_flags = self.without_client_flags.contains(&command.get_name());
-            self.add_examples(&program, format_flags(command, hide_client_flags))
+            let path = command.get_name().to_owned();
+            self.add_examples(&program, self.format_flags(command, &path))
         })
     }
 
-    /// If `error` is a help text, returns it in this layout. Other errors stay as they are.
+    /// If `error` is a help text, returns it in this layout. Other errors lose a misleading tip.
     pub(crate) fn format_help(
         &self,
         error: Error,
@@ -65,6 +77,9 @@ impl Layout {
         words: &[OsString],
     ) -> Error {
         let kind = error.kind();
+        if kind == ErrorKind::UnknownArgument {
+            return self.without_unused_tip(error, root, words);
+        }
         if !matches!(
             kind,
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
@@ -73,6 +88,67 @@ impl Layout {
         }
         let help = self.apply(root()).try_get_matches_from(words).err();
         help.filter(|help| help.kind() == kind).unwrap_or(error)
+    }
+
+    /// clap suggests `--namespace` for `--name`, also to a command that would not use it.
+    fn without_unused_tip(
+        &self,
+        mut error: Error,
+        root: fn() -> Command,
+        words: &[OsString],
+    ) -> Error {
+        let Some(ContextValue::String(tip)) = error.get(ContextKind::SuggestedArg) else {
+            return error;
+        };
+        let flag = tip.trim_start_matches('-');
+        let root = crate::flags::whole(root());
+        let mut command = &root;
+        let mut names = Vec::new();
+        for word in words.iter().skip(1) {
+            if let Some(subcommand) = command.find_subcommand(word) {
+                command = subcommand;
+                names.push(subcommand.get_name());
+            }
+        }
+        let is_global =
+            root.get_arguments().any(|arg| arg.is_global_set() && arg.get_long() == Some(flag));
+        if is_global && !self.uses(command, &names.join(" "), flag) {
+            error.remove(ContextKind::SuggestedArg);
+            error.insert(
+                ContextKind::Usage,
+                ContextValue::StyledStr(command.clone().render_usage()),
+            );
+        }
+        error
+    }
+
+    /// True if the command, or one of its subcommands, uses this global flag.
+    fn uses(&self, command: &Command, path: &str, flag: &str) -> bool {
+        let is_used_below = |subcommand: &Command| {
+            self.uses(subcommand, format!("{path} {}", subcommand.get_name()).trim_start(), flag)
+        };
+        self.usage_of(path).is_some_and(|usage| usage.uses(flag))
+            || command.get_subcommands().any(is_used_below)
+    }
+
+    /// Wraps all descriptions, and hides the client flags or moves them under their own heading.
+    fn format_flags(&self, mut command: Command, path: &str) -> Command {
+        if let Some(about) = command.get_about().map(|about| wrap(&about.to_string())) {
+            command = command.about(about);
+        }
+        let listed = ["kubeconfig", "context", "namespace"];
+        let listed = listed.map(|flag| (flag, self.uses(&command, path, flag)));
+        command
+            .mut_args(|arg| match listed.iter().find(|(flag, _)| arg.get_id() == *flag) {
+                Some((_, is_used)) if arg.is_global_set() => {
+                    wrap_help(arg).help_heading("Client options").hide(!is_used)
+                }
+                _ => wrap_help(arg),
+            })
+            .mut_subcommands(|subcommand| {
+                let path = format!("{path} {}", subcommand.get_name());
+                self.format_flags(subcommand, &path)
+            })
     }
 
     fn command_list(&self, root: &Command) -> String {
@@ -105,21 +181,6 @@ impl Layout {
         let heading = *command.get_styles().get_header();
         command.after_help(format!("{heading}Examples:{heading:#}\n{}", examples.join("\n\n")))
     }
-}
-
-/// Wraps all descriptions, and hides the client flags or moves them under their own heading.
-fn format_flags(mut command: Command, hide_client_flags: bool) -> Command {
-    if let Some(about) = command.get_about().map(|about| wrap(&about.to_string())) {
-        command = command.about(about);
-    }
-    command
-        .mut_args(|arg| match arg.get_id().as_str() {
-            "kubeconfig" | "context" | "namespace" if arg.is_global_set() => {
-                wrap_help(arg).help_heading("Client options").hide(hide_client_flags)
-            }
-            _ => wrap_help(arg),
-        })
-        .mut_subcommands(|subcommand| format_flags(subcommand, hide_client_flags))
 }
 
 fn wrap_help(arg: Arg) -> Arg {

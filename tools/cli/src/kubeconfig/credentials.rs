@@ -134,7 +134,7 @@ fn over(fields: &mut Value, flags: &[(&str, &Option<String>)]) {
 }
 
 /// Data wins over a file, as in kubectl.
-fn pem(fields: &Value, key: &str) -> anyhow::Result<String> {
+pub fn pem(fields: &Value, key: &str) -> anyhow::Result<String> {
     let data = fields[format!("{key}-data")].as_str().unwrap_or_default();
     if !data.is_empty() {
         let bytes = STANDARD.decode(data.replace(char::is_whitespace, ""));

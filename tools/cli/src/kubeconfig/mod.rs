@@ -5,6 +5,7 @@ pub mod credentials;
 mod default;
 pub mod edit;
 mod merge;
+pub mod selection;
 
 use std::path::{Path, PathBuf};
 

@@ -9,13 +9,16 @@ use clap::{Arg, Args, Command, ValueEnum};
 use skiff_client::{ListOptions, Target};
 
 use crate::connect::{Session, connect};
+use crate::help::Layout;
 use crate::kubeconfig::Files;
 use crate::manifest::text;
 use crate::out::{out, outln};
-use crate::{Global, flags, program};
+use crate::{Global, program};
+
+type Program = (fn() -> Command, Layout);
 
 /// The command line of this program.
-static ROOT: OnceLock<fn() -> Command> = OnceLock::new();
+static ROOT: OnceLock<Program> = OnceLock::new();
 
 /// Somebody waits at the keyboard.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -48,9 +51,9 @@ const OF_OBJECTS: [&str; 18] = [
     "resume",
 ];
 
-pub fn remember(root: fn() -> Command) {
+pub fn remember(root: fn() -> Command, layout: Layout) {
     // Only the first one is this program's.
-    let _ = ROOT.set(root);
+    let _ = ROOT.set((root, layout));
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -101,10 +104,10 @@ enum Expected {
 
 impl Complete {
     pub async fn run(self, mut global: Global) -> anyhow::Result<i32> {
-        let Some(root) = ROOT.get() else { return Ok(0) };
+        let Some((root, layout)) = ROOT.get() else { return Ok(0) };
         let last = self.words.last().cloned().unwrap_or_default();
         let before = &self.words[..self.words.len().saturating_sub(1)];
-        let words = match expected(&flags::whole(root()), before, &last) {
+        let words = match expected(&layout.apply(root()), before, &last) {
             Expected::Words(words) => words,
             Expected::Contexts => contexts(&global)?,
             expected => {
@@ -185,7 +188,7 @@ fn expected(root: &Command, before: &[String], last: &str) -> Expected {
     }
     if last.starts_with('-') {
         let own = flags(command);
-        let known = own.iter().chain(globals).filter(|flag| !flag.is_hide_set());
+        let known = own.iter().filter(|flag| !flag.is_hide_set());
         return Expected::Words(
             known.filter_map(|flag| Some(format!("--{}", flag.get_long()?))).collect(),
         );
@@ -244,7 +247,7 @@ mod tests {
     fn at(line: &str) -> Expected {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (last, before) = words.split_last().expect("a word");
-        expected(&flags::whole(crate::Kubectl::command()), before, last)
+        expected(&Layout::default().apply(crate::Kubectl::command()), before, last)
     }
 
     #[test]
@@ -255,6 +258,7 @@ mod tests {
         };
         assert!(has("ro", "rollout") && has("rollout ", "restart") && has("get --s", "--sort-by"));
         assert!(has("delete pod --dry-run=client --", "--grace-period"));
+        assert!(has("get --", "--namespace") && !has("kustomize --", "--namespace"));
         assert_eq!(at("get pods -n "), Expected::Namespaces);
         assert_eq!(at("--context "), Expected::Contexts);
         assert_eq!(at("-n a get "), Expected::Objects("get".into(), vec![]));

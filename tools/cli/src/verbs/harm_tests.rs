@@ -44,7 +44,7 @@ async fn run(api: &Arc<FakeApi>, line: &str, manifests: &[Value]) -> Result<i32,
         word => word.into(),
     };
     let words: Vec<OsString> = ["kubectl"].into_iter().chain(line.split(' ')).map(word).collect();
-    let Kubectl { global, verb } = flags::read(&words).expect(line);
+    let (Kubectl { global, verb }, _) = flags::read(&words).expect(line);
     let (api, catalog) = (api.clone(), Catalog::builtin());
     let session = Session { api, catalog, namespace: "default".into(), enforced: false };
     let done = Box::pin(super::in_session(global, verb.into(), session));

@@ -70,6 +70,9 @@ pub enum Verb {
     Kubeconfig {
         /// Name of the cluster [default: that of the current context, otherwise `default`]
         name: Option<String>,
+        /// The same as NAME
+        #[arg(long = "name", value_name = "NAME", conflicts_with = "name")]
+        name_flag: Option<String>,
     },
     /// List, add or remove the ports between this machine and a cluster
     #[command(subcommand)]
@@ -244,7 +247,16 @@ pub enum Format {
 #[derive(Debug, Args)]
 pub struct Name {
     /// Name of the cluster [default: default]
-    pub name: Option<String>,
+    name: Option<String>,
+    /// The same as NAME
+    #[arg(long = "name", value_name = "NAME", conflicts_with = "name")]
+    name_flag: Option<String>,
+}
+
+impl Name {
+    pub fn given(self) -> Option<String> {
+        self.name.or(self.name_flag)
+    }
 }
 
 #[derive(Debug, Args)]

@@ -240,10 +240,6 @@ pub async fn create(
     boot: &Boot,
     kubeconfig: Option<PathBuf>,
 ) -> anyhow::Result<()> {
-    ensure!(
-        global.context.is_none() && global.namespace.is_none(),
-        "a new cluster gets the context skiff-{name}: remove --context and --namespace"
-    );
     let started = Instant::now();
     let mut new = NewCluster::new(name, origin, boot, kubeconfig).await?;
     let fix = "choose another file with --kubeconfig, or pass --no-context";

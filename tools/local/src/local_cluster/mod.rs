@@ -3,6 +3,7 @@
 //! Each running cluster has one `supervisor` process, which owns its user namespace, its network and
 //! its nodes. The commands send it requests over a Unix socket in the cluster's directory.
 
+mod administration;
 mod args;
 mod binary;
 mod clone;
@@ -18,21 +19,24 @@ mod nodes;
 mod pods;
 mod port;
 pub mod requirements;
+mod selection;
 mod spec;
 mod state;
 pub mod subordinate;
 mod supervisor;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use skiff_admin::check::{Finding, report};
-use skiff_cli::Global;
+use skiff_cli::{CommandLine, Global};
 
+pub use self::administration::{Nodes, record_administered_node};
 pub use self::args::ClusterArgs;
 use self::args::{Create, DEFAULT_NAME, Internal, PortVerb, Verb};
 use self::control::Request;
 use self::create::Origin;
 use self::port::Change;
 pub use self::port::{Port, Protocol};
+use self::selection::Selection;
 pub use self::spec::{HOST_ADDRESS_VARIABLE, HOST_NAME, PODS_STOPPED};
 pub use self::state::Cluster;
 use crate::{cache, registry};
@@ -48,27 +52,17 @@ pub async fn check() -> anyhow::Result<i32> {
     Ok(report(&good.into_iter().chain(found).collect::<Vec<_>>()))
 }
 
-pub async fn run(global: &Global, args: ClusterArgs) -> anyhow::Result<i32> {
-    let current = || match Cluster::current(global) {
-        Some(cluster) => Ok(cluster.name),
-        None if global.context.is_some() => Err(anyhow!("--context is not a local cluster")),
-        None => Ok(DEFAULT_NAME.to_owned()),
-    };
-    let select = |target: args::Target| Cluster::open(&target.name.map_or_else(current, Ok)?);
-    // Deleting the wrong cluster loses data, so these commands do not guess.
-    let named = |cluster: args::Name| {
-        cluster.name.map(Ok).unwrap_or_else(|| {
-            let name = current()?;
-            ensure!(name == DEFAULT_NAME, "add the cluster's name; that of the context is {name}");
-            Ok(name)
-        })
-    };
+pub async fn run(global: &Global, line: &CommandLine, args: ClusterArgs) -> anyhow::Result<i32> {
+    let selection = Selection { global, line };
+    let select = |target: args::Target| selection.open(target.name);
+    let named = |name: args::Name| selection.name(name);
     let kubeconfig = |no_context: bool| (!no_context).then(|| context::file(global)).transpose();
     match args.verb {
         Verb::Create { cluster_name, no_context, create } => {
             let Create { config, shape, boot } = *create;
             let config = config::load(config.as_deref(), shape)?;
-            let name = cluster_name.name.or(config.name.clone()).unwrap_or(DEFAULT_NAME.into());
+            let name = cluster_name.given().or(config.name.clone()).unwrap_or(DEFAULT_NAME.into());
+            selection.check_new(&name)?;
             create::create(
                 global,
                 &name,
@@ -79,6 +73,7 @@ pub async fn run(global: &Global, args: ClusterArgs) -> anyhow::Result<i32> {
             .await?;
         }
         Verb::Clone { source, name, ports, no_context, boot } => {
+            selection.check_new(&name)?;
             let origin = Origin::Clone(Cluster::open(&source)?.into(), ports);
             create::create(global, &name, &origin, &boot, kubeconfig(no_context)?).await?;
         }
@@ -94,10 +89,10 @@ pub async fn run(global: &Global, args: ClusterArgs) -> anyhow::Result<i32> {
             lifecycle::remove_abandoned();
             listing::clusters(&listing)?;
         }
-        Verb::Kubeconfig { name } => {
+        Verb::Kubeconfig { name, name_flag } => {
             skiff_cli::out::print(format_args!(
                 "{}",
-                context::text(&select(args::Target { name })?)?
+                context::text(&selection.open(name.or(name_flag))?)?
             ));
         }
         Verb::Port(PortVerb::List { target, listing }) => {

@@ -213,6 +213,26 @@ fn check_ready(node: &Value, boot_id: &str) -> anyhow::Result<()> {
 }
 
 pub fn shell(cluster: &Cluster, node: NodeId, words: &[OsString]) -> anyhow::Result<i32> {
+    join_user_namespace(cluster, node)?;
+    run(cluster, node, words, &[])
+}
+
+/// All nodes of a cluster share it. The process must have one thread.
+pub fn join_user_namespace(cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
+    let pid = machine(cluster, node)?.init_pid;
+    if !nix::unistd::geteuid().is_root() {
+        setns(namespaces::open(pid, "user")?, CloneFlags::CLONE_NEWUSER)?;
+    }
+    Ok(())
+}
+
+/// Runs a command, or the user's shell, after [`join_user_namespace`].
+pub fn run(
+    cluster: &Cluster,
+    node: NodeId,
+    words: &[OsString],
+    variables: &[(&str, String)],
+) -> anyhow::Result<i32> {
     let pid = machine(cluster, node)?.init_pid;
     // On NixOS, the user's shell is behind a link in /run.
     let shell = env::var_os("SHELL").map(PathBuf::from);
@@ -221,15 +241,13 @@ pub fn shell(cluster: &Cluster, node: NodeId, words: &[OsString]) -> anyhow::Res
     let program = words.first().cloned().or(shell.map(Into::into)).unwrap_or("/bin/sh".into());
     let mut command = Command::new(&program);
     command.args(words.iter().skip(1)).env_clear().envs(environment(cluster)?);
+    command.envs(variables.iter().cloned());
     let for_agents = format!("{CLUSTER_MOUNT}/{}", context::FOR_AGENTS);
     command.env(
         "KUBECONFIG",
         if node.is_server() { skiff_cluster::directories::KUBECONFIG } else { &for_agents },
     );
     let dir = in_node(&env::current_dir().unwrap_or_default());
-    if !nix::unistd::geteuid().is_root() {
-        setns(namespaces::open(pid, "user")?, CloneFlags::CLONE_NEWUSER)?;
-    }
     // Ctrl-C is for the command.
     let _interrupts = signal(SignalKind::interrupt())?;
     let child = namespaces::spawn_in(pid, &dir, &mut command);

@@ -130,6 +130,11 @@ impl Cluster {
         named.flat_map(Self::open).find(|cluster| cluster.spec.api_url() == url)
     }
 
+    /// True if these fields of a kubeconfig's cluster have this cluster's URL.
+    pub fn is_at(&self, fields: &serde_json::Value) -> bool {
+        fields["server"] == self.spec.api_url()
+    }
+
     pub(super) fn load_balancers(&self) -> Vec<ServicePort> {
         let json = self.is_running().then(|| fs::read(self.dir.join(LOAD_BALANCERS_FILE)).ok());
         json.flatten().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()

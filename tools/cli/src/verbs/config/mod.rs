@@ -122,9 +122,37 @@ pub struct View {
 }
 
 impl Config {
+    /// Fails if a flag names another entry than the one that the command changes.
+    fn check_entry(&self, global: &Global, merged: &Value) -> anyhow::Result<()> {
+        let (kind, flag, name) = match self {
+            Self::SetContext { name: Some(name), .. }
+            | Self::RenameContext { name, .. }
+            | Self::DeleteContext { name } => ("context", &global.context, name.as_str()),
+            Self::SetContext { current: true, .. } => {
+                ("context", &global.context, text(merged, &["current-context"]))
+            }
+            Self::SetCluster { name, .. } | Self::DeleteCluster { name } => {
+                ("cluster", &global.cluster, name.as_str())
+            }
+            Self::SetCredentials { name, .. } | Self::DeleteUser { name } => {
+                ("user", &global.user, name.as_str())
+            }
+            _ => return Ok(()),
+        };
+        if let Some(other) = flag.as_deref().filter(|other| !other.is_empty() && *other != name) {
+            bail!(
+                "--{kind} does not select the {kind} to change, which would be {name:?}: remove the \
+                 flag, and give {} as the name to change that {kind}",
+                skiff_command::quote(other)
+            );
+        }
+        Ok(())
+    }
+
     pub fn run(self, global: &Global) -> anyhow::Result<i32> {
         let mut files = Files::load(global)?;
         let merged = files.merged();
+        self.check_entry(global, &merged)?;
         match self {
             Self::View(view) => {
                 files.must_exist()?;

@@ -41,10 +41,6 @@ pub struct Migrate {
 
 impl Migrate {
     pub async fn run(self, global: &Global) -> anyhow::Result<i32> {
-        ensure!(
-            global.namespace.is_none(),
-            "migrate copies all namespaces: use --exclude namespaces/NAME instead of --namespace"
-        );
         let from =
             Global { kubeconfig: Some(self.from), context: self.from_context, ..Global::default() };
         let files = Files::load(&from)?;
