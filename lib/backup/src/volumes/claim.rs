@@ -223,5 +223,6 @@ pub fn restore_files(
     staged.add((&staging, &dir), progress, |sink| stored.read(part, progress, sink))?;
     let bytes = progress.finish();
     stored.warn_of_damage(progress);
+    staged.make_private()?;
     staged.commit().map(|()| bytes)
 }

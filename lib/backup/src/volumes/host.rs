@@ -2,12 +2,12 @@
 //! in place.
 
 use std::fs::{self, DirBuilder, File};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use skiff_archive::{Entry, Metadata, Sink};
 use skiff_host::disk::Disks;
-use skiff_host::tree;
+use skiff_host::{file, tree};
 use skiff_kit::pki::write_private;
 use skiff_proto::storage::{Location, STAGING_DIR};
 use skiff_store::Config;
@@ -180,6 +180,20 @@ impl Staged {
         let staged = staging.join(self.moves.len().to_string());
         skiff_archive::restore(&staged, produce)?.iter().for_each(|warning| progress.warn(warning));
         self.moves.push((staged, destination.to_owned()));
+        Ok(())
+    }
+
+    /// Gives the directories to the current user alone. A pod chose their modes and owners, and can
+    /// have left setuid programs and devices in them.
+    pub fn make_private(&self) -> Result<(), BackupError> {
+        for (staged, destination) in &self.moves {
+            let restrict = || {
+                let own = fs::metadata(file::parent(staged))?;
+                chown(staged, Some(own.uid()), Some(own.gid()))?;
+                fs::set_permissions(staged, fs::Permissions::from_mode(0o700))
+            };
+            restrict().map_err(BackupError::file("restrict the access to", destination))?;
+        }
         Ok(())
     }
 

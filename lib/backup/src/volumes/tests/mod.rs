@@ -213,6 +213,8 @@ fn a_restore_keeps_existing_data_and_stays_in_its_directory() {
     fails(extract("", "volumes"), "not an empty directory");
     fails(extract("../b/file", "files"), "has no file");
     extract("/file", "files").expect("restores");
+    let files = fs::metadata(at("files")).expect("exists");
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&files) & 0o7777, 0o700);
     let contents = ["volumes/a/file", "volumes/b/file", "files/file"]
         .map(|file| fs::read_to_string(at(file)).expect("reads"));
     assert_eq!(contents, ["newer", "b", "a"]);
