@@ -36,4 +36,14 @@ echo root:x:0:0::/:/bin/sh >/etc/passwd
 echo InitiatorName=iqn.2026-01.test:host >/etc/iscsi/initiatorname.iscsi
 echo 'node.startup = automatic' >/etc/iscsi/iscsid.conf
 iscsid
+
+# Every user of a host can read a program's arguments, so this iscsiadm rejects the passwords there.
+iscsiadm=$(command -v iscsiadm)
+busybox mv "$iscsiadm" "$iscsiadm.real"
+busybox cat >"$iscsiadm" <<END
+#!/bin/sh
+case "\$*" in *hidden*) exit 1 ;; esac
+exec $iscsiadm.real "\$@"
+END
+busybox chmod +x "$iscsiadm"
 exec "$@"

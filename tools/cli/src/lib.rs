@@ -5,6 +5,7 @@
 
 #![allow(clippy::result_large_err)]
 
+mod browser;
 mod colour;
 pub mod columns;
 mod command_line;

@@ -99,7 +99,10 @@ impl Console {
     }
 
     /// Serves until it is dropped. `on_sign_in` gets the link that replaces a used one.
-    pub fn serve(self, on_sign_in: fn(&str)) -> BoxFuture<'static, Infallible> {
+    pub fn serve(
+        self,
+        mut on_sign_in: Box<dyn FnMut(&str) + Send>,
+    ) -> BoxFuture<'static, Infallible> {
         Box::pin(async move {
             let Self { listener, state } = self;
             let print_links = async {

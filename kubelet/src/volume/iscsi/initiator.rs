@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use skiff_host::program::Program;
 use skiff_proto::model::IscsiVolume;
 
+use super::records::{self, Hidden};
 use crate::volume::csi::StagingLock;
 use crate::volume::error::{DiskError, IscsiError};
 use crate::volume::{children, disk};
@@ -113,7 +114,7 @@ impl Lun {
         let _lock = StagingLock::acquire(Path::new("portal").join(portal));
         let record = ["-m", "discoverydb", "-t", "st", "-p", portal, "-I", &self.interface];
         iscsiadm(&record, &["-o", "new"])?;
-        update(&record, discovery)?;
+        set_credentials(&record, discovery)?;
         // Without `-o new`, discovery deletes the node records of other interfaces.
         iscsiadm(&record, &["--discover", "-o", "new"])?;
         // The host must not log in at boot, or see the LUNs that other nodes use.
@@ -121,7 +122,7 @@ impl Lun {
         update(&["-m", "node", "-I", &self.interface], &manual)?;
         let node = ["-m", "node", "-I", &self.interface, "-T", &self.iqn, "-p", portal];
         iscsiadm(&node, &[]).map_err(|_| IscsiError::NoTarget(self.iqn.clone(), portal.into()))?;
-        update(&node, session)?;
+        set_credentials(&node, session)?;
         iscsiadm(&node, &["--login"]).map(drop)
     }
 
@@ -204,6 +205,28 @@ fn chap<'a>(is_enabled: bool, prefix: &str, secret: &'a Secret) -> Result<Settin
         settings.push((key, value));
     }
     Ok(settings)
+}
+
+/// Like `update`, but keeps the values out of the arguments of `iscsiadm`.
+fn set_credentials(record: &[&str], settings: &Settings<'_>) -> Result {
+    let (credentials, mut public): (Settings<'_>, Settings<'_>) = settings
+        .iter()
+        .cloned()
+        .partition(|(key, value)| !key.ends_with(".authmethod") && !value.is_empty());
+    let hidden = credentials.iter().map(|(_, value)| Hidden::new(value));
+    let hidden = hidden.collect::<std::io::Result<Vec<_>>>()?;
+    for ((key, _), hidden) in credentials.iter().zip(&hidden) {
+        public.push((key.clone(), &hidden.placeholder));
+    }
+    update(record, &public)?;
+    if hidden.is_empty() || records::fill_in(&hidden)? {
+        return Ok(());
+    }
+    tracing::warn!(
+        "open-iscsi's database is not in /etc/iscsi or /var/lib/iscsi, so iscsiadm gets the CHAP credentials as \
+         arguments, which other users of this host can read"
+    );
+    update(record, &credentials)
 }
 
 fn update(record: &[&str], settings: &[(impl AsRef<str>, &str)]) -> Result {

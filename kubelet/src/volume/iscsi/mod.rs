@@ -4,6 +4,7 @@
 //! the login and removed after the logout, so cleanup needs neither the pod nor the API server.
 
 mod initiator;
+mod records;
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

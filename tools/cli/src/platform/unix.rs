@@ -27,10 +27,9 @@ pub fn home_directory() -> Option<PathBuf> {
 }
 
 /// Starts the user's browser, and does not wait for it.
-pub fn open_in_browser(url: &str) -> io::Result<()> {
-    let is_macos = cfg!(target_os = "macos");
+pub fn check_browser() -> io::Result<()> {
     // Without a display, xdg-open would use up the link in a text browser.
-    if !is_macos
+    if !cfg!(target_os = "macos")
         && ["DISPLAY", "WAYLAND_DISPLAY"].iter().all(|name| std::env::var_os(name).is_none())
     {
         return Err(io::Error::other("there is no display"));
@@ -38,10 +37,21 @@ pub fn open_in_browser(url: &str) -> io::Result<()> {
     if nix::unistd::geteuid().is_root() {
         return Err(io::Error::other("it would run as root"));
     }
-    let mut command = Command::new(if is_macos { "open" } else { "xdg-open" });
+    Ok(())
+}
+
+/// A browser that is a snap, as on Ubuntu, has its own `/tmp` and cannot read hidden files.
+pub fn directory_for_browser() -> PathBuf {
+    let has_snaps =
+        ["/snap/bin", "/var/lib/snapd/snap/bin"].iter().any(|dir| Path::new(dir).exists());
+    home_directory().filter(|_| has_snaps).unwrap_or_else(std::env::temp_dir)
+}
+
+pub fn open_in_browser(page: &Path) -> io::Result<()> {
+    let mut command = Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" });
     // In its own process group, the browser survives Ctrl+C.
     command
-        .arg(url)
+        .arg(page)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())

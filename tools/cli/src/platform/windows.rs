@@ -34,11 +34,20 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// As in kubectl, a candidate that has a kubeconfig wins over one that merely exists.
-pub fn open_in_browser(url: &str) -> io::Result<()> {
-    Command::new("rundll32").args(["url.dll,FileProtocolHandler", url]).spawn().map(drop)
+pub fn check_browser() -> io::Result<()> {
+    Ok(())
 }
 
+/// Each user has their own.
+pub fn directory_for_browser() -> PathBuf {
+    std::env::temp_dir()
+}
+
+pub fn open_in_browser(page: &Path) -> io::Result<()> {
+    Command::new("rundll32").arg("url.dll,FileProtocolHandler").arg(page).spawn().map(drop)
+}
+
+/// As in kubectl, a candidate that has a kubeconfig wins over one that merely exists.
 pub fn home_directory() -> Option<PathBuf> {
     let [home, profile] = ["HOME", "USERPROFILE"].map(|name| variable(name).map(PathBuf::from));
     let on_drive = variable("HOMEDRIVE").zip(variable("HOMEPATH"));

@@ -3,9 +3,13 @@
 use clap::Args;
 use skiff_console::{Cluster, Settings};
 
+use crate::browser::RedirectPage;
 use crate::connect::{connect, who};
 use crate::out::{errln, flush, outln};
-use crate::{Global, platform, printed};
+use crate::{Global, printed};
+
+/// The exit code that a shell reports after Ctrl+C.
+const INTERRUPTED: i32 = 130;
 
 #[derive(Debug, Args)]
 pub struct Console {
@@ -42,15 +46,26 @@ impl Console {
             console.link()
         );
         flush();
-        if !self.no_open
-            && let Err(error) = platform::open_in_browser(&console.link())
-        {
-            errln!("Cannot open a browser: {error}. Open the link yourself.");
-        }
-        let on_sign_in = |link: &str| {
-            outln!("A browser has signed in. The link for another one is:\n\n  {link}\n");
-            flush();
+        let serve = async move {
+            let mut redirect = None;
+            if !self.no_open {
+                match RedirectPage::open(&console.link()) {
+                    Ok(page) => redirect = Some(page),
+                    Err(error) => errln!("Cannot open a browser: {error}. Open the link yourself."),
+                }
+            }
+            let on_sign_in = move |link: &str| {
+                drop(redirect.take());
+                outln!("A browser has signed in. The link for another one is:\n\n  {link}\n");
+                flush();
+            };
+            console.serve(Box::new(on_sign_in)).await
         };
-        match console.serve(on_sign_in).await {}
+        // Returning removes the page. The handler is installed first, so that no Ctrl+C leaves it behind.
+        tokio::select! {
+            biased;
+            Ok(()) = tokio::signal::ctrl_c() => Ok(INTERRUPTED),
+            never = serve => match never {},
+        }
     }
 }
