@@ -119,6 +119,7 @@ put() { # FILE MODE
     chmod "$2" "$new"
     if cmp -s "$new" "$1"; then
         rm -f "$new"
+        chmod "$2" "$1"
     else
         sync "$new"
         mv -f "$new" "$1"
@@ -238,7 +239,7 @@ service() { # ROLE FLAGS
         fail "skiff is installed as a package: upgrade it with a .deb file, or first run: sudo apt-get remove skiff"
     fi
     [ "$role" = store ] || runtime_packages
-    mkdir -p "$conf" "$drop"
+    (umask 022; mkdir -p "$conf" "$drop")
     if [ -n "$package" ]; then
         install_package "$package"
     elif [ -n "$binary" ]; then
@@ -260,7 +261,7 @@ service() { # ROLE FLAGS
         put "$conf/token" 600 <<<"$token"
     fi
     [ ! -e "$conf/token" ] || [[ " ${args[*]} " == *" --token-file $conf/token "* ]] || args+=(--token-file "$conf/token")
-    put "$conf/service.env" 644 <<<"SKIFF_ARGS=$role ${args[*]}"
+    put "$conf/service.env" 600 <<<"SKIFF_ARGS=$role ${args[*]}"
     drop_in control-plane.conf "$alone"
     [[ " ${args[*]} " == *" --api-virtual-ip"[\ =]* ]] || alone=no
     drop_in virtual-ip.conf "$alone"

@@ -21,6 +21,7 @@ use nix::sys::socket::{
 use skiff_host::file::is_same;
 
 use crate::directories::{self, Dirs, LOCK_FILE, Usage};
+use crate::privacy;
 
 /// Abstract sockets, one for each thing of a network namespace.
 const SERVICE_RULES: &str = "skiff/service-rules";
@@ -101,7 +102,7 @@ pub fn last_data_dir(run_dir: &Path) -> Option<PathBuf> {
 }
 
 fn create_dir(dir: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))
+    privacy::create_dir(dir).with_context(|| format!("create directory {}", dir.display()))
 }
 
 /// Held until it is dropped.
@@ -122,6 +123,7 @@ impl Claims {
         check_not_missing(&usage.dirs)?;
         let claims = Claims::all(usage, create_dir)?;
         usage.record_disks()?;
+        privacy::protect(usage);
         Ok(claims)
     }
 
@@ -165,6 +167,7 @@ impl Claims {
         claims.network(usage)?;
         if has_files {
             usage.record_disks()?;
+            privacy::protect(usage);
         }
         Ok(claims)
     }
@@ -331,15 +334,18 @@ fn refusal(what: &str, holder: &Holder, flag: &str) -> String {
     )
 }
 
+/// True for a flag whose value may be a credential.
+pub fn is_secret_flag(flag: &str) -> bool {
+    let endings = ["-token", "-secret-key", "-password", "-datastore-endpoint"];
+    flag.starts_with('-') && endings.iter().any(|end| flag.ends_with(end))
+}
+
 /// The words of a command, without the values of flags that may hold secrets.
 fn without_secrets<'a>(words: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let endings = ["-token", "-secret-key", "-password", "-datastore-endpoint"];
-    let is_secret =
-        |flag: &str| flag.starts_with('-') && endings.iter().any(|end| flag.ends_with(end));
     let mut previous = "";
     let shown = words.map(|word| match word.split_once('=') {
-        _ if is_secret(std::mem::replace(&mut previous, word)) => "...".to_owned(),
-        Some((flag, _)) if is_secret(flag) => format!("{flag}=..."),
+        _ if is_secret_flag(std::mem::replace(&mut previous, word)) => "...".to_owned(),
+        Some((flag, _)) if is_secret_flag(flag) => format!("{flag}=..."),
         _ => skiff_kit::redact::urls(word),
     });
     shown.collect()

@@ -32,6 +32,30 @@ const DATA_SIGNS: [&str; 9] = [
 /// The directories that a node or a server writes to from its start.
 pub const STATE_DIRS: [&str; 8] =
     ["store", "tls", "encryption", "agent", "containerd", "kubelet", "runtime", "cni"];
+const DATA_FILES: [&str; 10] = [
+    "cluster.json",
+    "snapshots.json",
+    "backups.json",
+    "node-name",
+    "restored-node",
+    "api-virtual-ip",
+    "manifests-applied.json",
+    "manifests-mounted",
+    "backup.lock",
+    disk::RECORD,
+];
+/// The data directory of `skiff store`.
+pub const STORE_ENTRIES: [&str; 9] = [
+    "lock",
+    "member",
+    "member.tmp",
+    "log",
+    "snapshots",
+    "engine",
+    "engine.suspect",
+    "engine.broken",
+    "removed",
+];
 const RUN_DIRS: [&str; 7] =
     ["containerd", "containers", "runc", "exec", "staging", "netns", "handover"];
 const RUN_FILES: [&str; 5] =
@@ -112,7 +136,7 @@ fn is_node_dir(dir: &Path) -> bool {
 }
 
 /// The store of a server is only a part of that server's data directory.
-fn is_standalone_store(dir: &Path) -> bool {
+pub(crate) fn is_standalone_store(dir: &Path) -> bool {
     let is_inside_node_dir = dir
         .canonicalize()
         .is_ok_and(|dir| dir.ends_with("store") && dir.parent().is_some_and(is_node_dir));
@@ -121,6 +145,14 @@ fn is_standalone_store(dir: &Path) -> bool {
 
 pub fn is_data_dir(dir: &Path) -> bool {
     is_node_dir(dir) || is_standalone_store(dir)
+}
+
+/// True for the entries of a node's data directory in which users keep nothing of their own.
+pub fn is_state_entry(name: &str) -> bool {
+    STATE_DIRS.contains(&name)
+        || name == skiff_proto::storage::STAGING_DIR
+        || name.starts_with(".snapshot-")
+        || is_file_or_temporary(name, &DATA_FILES)
 }
 
 pub fn is_run_entry(path: &Path) -> bool {
@@ -133,7 +165,7 @@ pub fn is_run_entry(path: &Path) -> bool {
 
 /// Release 936b530 had no lock file, so a directory without one must have only skiff's names, and
 /// something that another container runtime does not create.
-fn is_run_dir(dir: &Path) -> bool {
+pub(crate) fn is_run_dir(dir: &Path) -> bool {
     let (entries, has) = (entries(dir), |name: &str| dir.join(name).exists());
     let has_sign = entries.iter().any(|path| name(path).starts_with("boot-"))
         || has("containerd/containerd.pid")

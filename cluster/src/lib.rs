@@ -16,6 +16,7 @@ pub mod node_name;
 pub mod offline_cache;
 pub mod port;
 pub mod presence;
+pub mod privacy;
 pub mod ranges;
 mod record;
 pub mod restore;

@@ -5,6 +5,7 @@ mod config;
 mod global_flags;
 mod help;
 mod parent;
+mod privacy;
 #[cfg(test)]
 mod released;
 mod run;
@@ -30,6 +31,7 @@ static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
 pub fn main() -> ExitCode {
     // A kubelet calls network plugins by their own names, with the command in the environment.
     if std::env::var_os("CNI_COMMAND").is_some() {
+        privacy::create_private_files();
         return skiff_cni::run_from_env();
     }
     let outcome = if skiff_cli::program() == "kubectl" {
@@ -49,11 +51,29 @@ pub fn main() -> ExitCode {
 
 fn run(cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
     line.check()?;
+    keep_private(&cli.command);
     block_on(runtime(&cli.command)?, dispatch(cli, line))
+}
+
+fn keep_private(command: &Command) {
+    if let Err(error) = privacy::hide_credentials() {
+        eprintln!(
+            "Warning: other users of this host can read the credentials in this command line: {error}"
+        );
+    }
+    match command {
+        Command::Server(_) | Command::Agent(_) | Command::Role(_) | Command::Image(_) => {
+            privacy::create_files_for_containers();
+        }
+        // These write the user's own files or run the user's own programs.
+        Command::Verb(_) | Command::Cluster(_) | Command::Envtest(_) => {}
+        _ => privacy::create_private_files(),
+    }
 }
 
 /// The programs of envtest have the flags of etcd and kube-apiserver, and none of kubectl's.
 fn run_asset(asset: Asset) -> anyhow::Result<i32> {
+    privacy::create_private_files();
     allow_many_files();
     block_on(skiff_kit::memory::server_runtime()?, async {
         run::envtest::run(asset).await.map(|()| 0).map_err(run::address::restart_if_moved)

@@ -139,7 +139,7 @@ fn detach(message: &str) -> io::Result<()> {
 fn execute_again() -> io::Error {
     let failed = std::env::current_exe().map(|program| {
         let mut command = Command::new(in_place(&program));
-        command.args(std::env::args_os().skip(1)).envs(systemd::environment()).exec()
+        command.args(crate::privacy::arguments().iter().skip(1)).envs(systemd::environment()).exec()
     });
     let (Ok(error) | Err(error)) = failed;
     error

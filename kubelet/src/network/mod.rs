@@ -137,8 +137,8 @@ impl Cni {
 
     async fn make_namespace(&self, attachment: &Attachment) -> std::io::Result<()> {
         let own = self.config.netns_dir.join(&attachment.container_id);
+        crate::host::private_dir::create(&self.config.netns_dir, 0o700)?;
         if own != attachment.namespace_path && !own.is_symlink() {
-            std::fs::create_dir_all(&self.config.netns_dir)?;
             std::os::unix::fs::symlink(&attachment.namespace_path, own)?;
         }
         netns::make(&attachment.namespace_path, attachment.wanted.user_namespace).await

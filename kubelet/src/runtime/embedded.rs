@@ -23,6 +23,8 @@ pub(super) struct Programs {
 
 impl Programs {
     pub fn write(dir: &Path) -> io::Result<Programs> {
+        // The root user of a pod in a user namespace must reach the sandbox's files.
+        crate::host::private_dir::create(dir, 0o711)?;
         let pause_rootfs = dir.join(named("pause", PAUSE));
         for folder in ["proc", "dev", "sys"] {
             std::fs::create_dir_all(pause_rootfs.join(folder))?;

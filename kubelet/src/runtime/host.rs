@@ -1,6 +1,7 @@
 //! What this machine and process allow, read once.
 
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::time::SystemTime;
@@ -44,7 +45,13 @@ pub(super) fn boot_id() -> io::Result<String> {
 /// When skiff first ran in this boot. A file keeps the time, so that a restart of skiff does not move it.
 pub(super) fn up_since(state_dir: &Path, boot_id: &str) -> io::Result<SystemTime> {
     let file = state_dir.join(format!("boot-{boot_id}"));
-    std::fs::File::options().create(true).append(true).open(file)?.metadata()?.modified()
+    std::fs::File::options()
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .open(file)?
+        .metadata()?
+        .modified()
 }
 
 fn mask(status: &str, field: &str) -> u64 {

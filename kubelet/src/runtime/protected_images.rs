@@ -37,7 +37,7 @@ impl ProtectedImages {
 
     pub async fn replace(&self, references: &BTreeSet<String>) -> io::Result<()> {
         let text: String = references.iter().flat_map(|line| [line, "\n"]).collect();
-        skiff_host::file::replace(&self.path, text.as_bytes(), 0o644, Survives::Restart)?;
+        skiff_host::file::replace(&self.path, text.as_bytes(), 0o600, Survives::Restart)?;
         self.lock().await.map(drop)
     }
 

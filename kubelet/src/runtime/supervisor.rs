@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use skiff_host::file::{self, Survives};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -221,7 +222,7 @@ async fn launch(config: &Config) -> Result<Running, SupervisorError> {
         SupervisorError::Start { binary: config.binary.display().to_string(), why: why.to_string() }
     })?;
     let pid_file = config.pid_file();
-    std::fs::write(&pid_file, running.pid().to_string())
+    file::replace(&pid_file, running.pid().to_string().as_bytes(), 0o600, Survives::Restart)
         .map_err(|source| io_error("write", &pid_file, source))?;
     if process::answers(&config.socket(), READY_TIMEOUT, &running).await {
         return Ok(running);

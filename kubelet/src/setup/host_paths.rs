@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use nix::mount::{MsFlags, mount};
+use skiff_host::file::{self, Survives};
 
 use super::Setup;
 use crate::config::UPSTREAM_ROOT_DIR;
@@ -96,7 +97,7 @@ fn share(dir: &Path, run_dir: &Path) -> io::Result<()> {
         if contains_mounts(dir)? {
             return Err(io::Error::other("it contains mounts until the next reboot"));
         }
-        fs::write(marker(dir, run_dir), "")?;
+        file::replace(&marker(dir, run_dir), b"", 0o600, Survives::Restart)?;
         mount(Some(dir), dir, none, MsFlags::MS_BIND, none)?;
     }
     Ok(mount(none, dir, none, MsFlags::MS_SHARED, none)?)

@@ -1,7 +1,7 @@
 //! The symlinks in `/var/log/containers`, where most log collectors look by default. They parse
 //! the pod, namespace and container from the name: `POD_NAMESPACE_CONTAINER-ID.log`.
 
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -45,7 +45,7 @@ fn links_dir(pod_logs: &Path) -> Option<PathBuf> {
 /// Also removes the links to this container's deleted logs. Those of other containers are left
 /// alone, because a log is briefly missing while it is rotated.
 fn create(links: &Path, pod: &str, name: &str, log: &Path) -> io::Result<()> {
-    fs::create_dir_all(links)?;
+    fs::DirBuilder::new().recursive(true).mode(0o750).create(links)?;
     // A truncated name may be the same for every restart.
     remove_where(links, pod, |link, target| {
         target.parent() == log.parent() && (link.ends_with(name) || !target.exists())

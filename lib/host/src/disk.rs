@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use crate::file;
@@ -69,7 +70,8 @@ impl Disks {
             fs::read(&self.record).is_ok_and(|text| text.last().is_some_and(|end| *end != b'\n'));
         let line =
             [if is_unfinished { &b"\n"[..] } else { b"" }, &escape(&mount_point), b"\n"].concat();
-        let mut record = File::options().create(true).append(true).open(&self.record)?;
+        let mut record =
+            File::options().create(true).append(true).mode(0o600).open(&self.record)?;
         record.write_all(&line)?;
         record.sync_all()?;
         file::sync_entry(&self.record)

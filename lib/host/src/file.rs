@@ -60,11 +60,14 @@ pub fn sync_entry(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(parent(path))?.sync_all() } else { Ok(()) }
 }
 
-/// Creates a directory and its parents, so that they survive a power cut.
+/// Creates a private directory and its parents, so that they survive a power cut.
 pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<_> = dir.ancestors().take_while(is_missing).collect();
-    fs::create_dir_all(dir)?;
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(dir)?;
     missing.into_iter().try_for_each(sync_entry)
 }
 

@@ -19,6 +19,8 @@ pub async fn run(args: StoreArgs, ports: skiff_store::Ports) -> anyhow::Result<(
         tracing::warn!("{warning}");
     }
     skiff_host::disk::Disks::of(&args.data_dir).check(&args.data_dir)?;
+    skiff_store::Store::check_format(&args.data_dir)?;
+    skiff_cluster::privacy::protect_data_dir(&args.data_dir);
     if !args.server.is_empty() {
         return witness::run(&args).await;
     }

@@ -74,8 +74,8 @@ impl Store {
         let fault = |source| OpenError::Backup { path: path.to_owned(), source };
         let mut reader = BackupReader::open(path).map_err(fault)?;
         let dir = &config.data_dir;
-        std::fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        disk.create_folder(dir).map_err(io_error("create", dir))?;
         let _lock = identity::lock(&*disk, dir)?;
         if dir.join("member").exists() || dir.join("log").exists() {
             return Err(OpenError::NotEmpty { path: dir.clone() });

@@ -2,6 +2,7 @@
 //! goes by: two variables and three files. Roles say what it may.
 
 mod lab;
+mod local_users;
 mod matrix;
 mod mirror_pods;
 mod nodes;

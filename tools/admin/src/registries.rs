@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use skiff_host::file::{self, Survives};
 use skiff_kubelet::runtime::PullOptions;
 
 use crate::flags::{Over, over};
@@ -56,7 +57,10 @@ impl RegistryArgs {
         }
         let flags = Self { private_registry: self.absolute_path(), ..self.clone() };
         let json = serde_json::to_vec(&flags).map_err(std::io::Error::other);
-        if let Err(error) = json.and_then(|json| std::fs::write(run_dir.join(PUBLISHED), json)) {
+        let write = |json: Vec<u8>| {
+            file::replace(&run_dir.join(PUBLISHED), &json, 0o600, Survives::Restart)
+        };
+        if let Err(error) = json.and_then(write) {
             tracing::warn!(%error, "failed to record the registry flags for skiff image pull");
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -51,7 +52,8 @@ pub fn create(
     let data_dir = &request.source.data_dir;
     let cluster = Cluster::connect(data_dir, progress.interrupt.clone())?;
     let lock_path = data_dir.join("backup.lock");
-    let lock = File::create(&lock_path).map_err(BackupError::file("create", &lock_path))?;
+    let lock = File::options().create(true).append(true).mode(0o600).open(&lock_path);
+    let lock = lock.map_err(BackupError::file("create", &lock_path))?;
     if let Err(TryLockError::WouldBlock) = lock.try_lock() {
         return Err(BackupError::Busy);
     }

@@ -80,6 +80,11 @@ fn data_directories_open(engine: &str) {
             ca = create_throwaway_cas(data);
         });
         assert_complete(&cluster, &archive.with_file_name(format!("{engine}.json")));
+        let mut open = Command::new("find");
+        // sled chooses the modes of its new files, in a private directory.
+        let skipped = if engine == "sled" { "*/engine/*" } else { "" };
+        open.arg(cluster.path("data")).args(["-perm", "/go=rw", "!", "-path", skipped]);
+        assert_eq!(run(&mut open), "", "other users can read or write these");
         let snapshots = std::fs::read_dir(cluster.path("data/snapshots")).unwrap();
         let names = snapshots.map(|file| file.unwrap().file_name().into_string().unwrap());
         assert_eq!(names.filter(|name| name.ends_with("_upgrade.skiff")).count(), 1);

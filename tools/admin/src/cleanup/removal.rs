@@ -3,34 +3,9 @@
 use std::path::Path;
 
 use skiff_backup::snapshot::name::Name;
-use skiff_cluster::directories::{STATE_DIRS, is_file_or_temporary, name};
-use skiff_host::disk;
+use skiff_cluster::directories::{STORE_ENTRIES, is_state_entry, name};
 use skiff_kubelet::setup::archives::is_archive;
 use skiff_proto::storage::{STAGING_DIR, TRASH_DIR};
-
-const DATA_FILES: [&str; 9] = [
-    "cluster.json",
-    "snapshots.json",
-    "node-name",
-    "restored-node",
-    "api-virtual-ip",
-    "manifests-applied.json",
-    "manifests-mounted",
-    "backup.lock",
-    disk::RECORD,
-];
-/// The data directory of `skiff store`.
-const STORE_ENTRIES: [&str; 9] = [
-    "lock",
-    "member",
-    "member.tmp",
-    "log",
-    "snapshots",
-    "engine",
-    "engine.suspect",
-    "engine.broken",
-    "removed",
-];
 
 /// What to remove of an entry of the data directory.
 pub enum Removal {
@@ -51,10 +26,8 @@ pub fn removal(path: &Path) -> Removal {
         "volumes" => Removal::Some(is_volume),
         "snapshots" => Removal::Some(is_snapshot),
         "images" => Removal::Some(|path| is_archive(self::name(path))),
-        "manifests" | STAGING_DIR => Removal::Whole,
-        _ if STATE_DIRS.contains(&name) || is_file_or_temporary(name, &DATA_FILES) => {
-            Removal::Whole
-        }
+        "manifests" => Removal::Whole,
+        _ if is_state_entry(name) => Removal::Whole,
         _ => Removal::Nothing,
     }
 }

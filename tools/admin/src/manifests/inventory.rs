@@ -50,7 +50,7 @@ impl Inventory {
     pub fn save(&self, path: &Path) -> anyhow::Result<()> {
         let Self { owner, objects } = self.clone();
         let json = serde_json::to_vec(&Stored { owner, objects: objects.into_iter().collect() })?;
-        file::replace(path, &json, 0o644, Survives::PowerCut)
+        file::replace(path, &json, 0o600, Survives::PowerCut)
             .with_context(|| format!("write {}", path.display()))
     }
 }

@@ -146,7 +146,10 @@ impl File {
         let text = crate::output::yaml(&self.tree);
         let told = || format!("write kubeconfig {}", self.path.display());
         if let Some(folder) = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            std::fs::create_dir_all(folder).with_context(told)?;
+            crate::platform::private_directory()
+                .recursive(true)
+                .create(folder)
+                .with_context(told)?;
         }
         // A link leads to the file that is meant.
         let path = std::fs::canonicalize(&self.path).or_else(|_| std::path::absolute(&self.path));
