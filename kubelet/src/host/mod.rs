@@ -15,6 +15,7 @@ pub mod last_logs;
 pub mod mounts;
 pub mod overlay;
 pub mod private_dir;
+pub mod reclaimable;
 pub mod rootless;
 pub mod rpc;
 pub mod rpc_server;

@@ -101,7 +101,7 @@ pub fn build(
 
     let peers = Peers::new(api.clone(), config.node_name.clone());
     let images = Arc::new(with_clones!(PodImages {
-        objects, recorder, trash;
+        objects, recorder;
         images: Images::new(runtime.clone(), peers, recorder.clone(), config.parallel_pulls),
         gc: image_gc.clone()
     }));
@@ -125,7 +125,7 @@ pub fn build(
     }));
     let volumes = Arc::new(with_clones!(VolumeDeps {
         api, runtime, config, recorder, objects, tokens, images, csi_drivers, volumes_in_use,
-        own_volumes, trash;
+        own_volumes;
         csi: with_clones!(CsiRequests { api, config, tokens, attached_volumes })
     }));
     let deps = with_clones!(WorkerDeps {

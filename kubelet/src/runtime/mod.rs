@@ -77,7 +77,6 @@ use tokio::sync::{Notify, mpsc, watch};
 use self::connection::Connection;
 pub use self::images::archive::STORED_BLOB_PREFIX;
 pub use self::images::archive::format::{FormatError, TarStream};
-pub use self::images::limits::missing_bytes;
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
 pub use self::images::registry::CLUSTER_REGISTRY_HEADER;
 use crate::host::keyed_mutex::KeyedMutex;

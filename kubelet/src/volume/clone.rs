@@ -56,11 +56,15 @@ pub fn copy(
     let (identity, volumes_dir) = (identity(&from), file::parent(&dir));
     // Keeping it open prevents a new directory from getting its inode.
     let _pinned = File::open(&from);
-    trash.reserve(volumes_dir, disk_usage(&from).bytes)?;
+    trash.check_fits(volumes_dir, disk_usage(&from).bytes)?;
     trash.with_staging(volumes_dir, |staging| {
         let staged = staging.join("volume");
+        // Reflinks and preallocated files need no space, so the trash shrinks only for what is written.
+        let make_room = |bytes| trash.make_room(volumes_dir, bytes);
         let copied = match identity {
-            Some(_) => skiff_archive::clone_tree(&from, &staged).map_err(CloneError::from),
+            Some(_) => {
+                skiff_archive::clone_tree_with(&from, &staged, &make_room).map_err(CloneError::from)
+            }
             // No pod has used the source.
             None => make_dir(&staged, shared_mode(None), None).map_err(CloneError::from),
         };

@@ -11,17 +11,14 @@ use super::objects::{Kind, Objects, Reference};
 use crate::image::gc::ImageGc;
 use crate::image::{ImageFailure, Images};
 use crate::pod::reference::{about_container, about_pod};
-use crate::pod::status::Waiting;
 use crate::ports::Image;
-use crate::runtime::{keyring, missing_bytes};
-use crate::volume::trash::Trash;
+use crate::runtime::keyring;
 
 pub struct PodImages {
     pub images: Images,
     pub gc: Arc<ImageGc>,
     pub objects: Arc<Objects>,
     pub recorder: Recorder,
-    pub trash: Arc<Trash>,
 }
 
 impl PodImages {
@@ -40,14 +37,6 @@ impl PodImages {
         }
         let images = join_all(pulls).await;
         self.gc.wake();
-        let missing = |failure: &ImageFailure| {
-            let Waiting { reason, message } = &failure.waiting;
-            missing_bytes(message).filter(|_| reason == "ErrImagePull")
-        };
-        let failures = images.iter().filter_map(|image| image.as_ref().err());
-        if let Some(bytes) = failures.filter_map(missing).max() {
-            self.trash.unless_empty(move |trash| trash.make_room_for_images(bytes)).await;
-        }
         images
     }
 

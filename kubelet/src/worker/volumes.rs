@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Queue};
+use skiff_proto::ObjectKey;
 use skiff_proto::model::{PersistentVolume, Pod};
-use skiff_proto::{ObjectKey, Quantity};
 use tokio::sync::Notify;
 
 use super::error::SyncError;
@@ -29,7 +29,6 @@ use crate::volume::claims::{self, Claimed, VOLUMES_NOTE, VolumesInUse};
 use crate::volume::csi::CsiDrivers;
 use crate::volume::error::FolderError;
 use crate::volume::tokens::Tokens;
-use crate::volume::trash::Trash;
 use crate::volume::{self, Lookups, MountError, MountedVolumes, Sources, VolumeError, node_folder};
 
 /// Kubernetes republishes a volume at each periodic sync of its pod.
@@ -46,7 +45,6 @@ pub struct VolumeDeps {
     pub csi: CsiRequests,
     pub csi_drivers: Arc<CsiDrivers>,
     pub volumes_in_use: Arc<VolumesInUse>,
-    pub trash: Arc<Trash>,
     /// The queue of `volume::reclaim`.
     pub own_volumes: Arc<Queue<ObjectKey>>,
 }
@@ -186,10 +184,7 @@ impl Volumes {
         let persistent = claims.values().map(|claimed| &claimed.volume);
         let unmarked =
             persistent.filter(|v| node_folder::is_local(v) && !node_folder::is_marked(v));
-        let unmarked: Vec<_> = unmarked.collect();
-        self.make_room(&unmarked).await;
-        let unmarked: Vec<_> =
-            unmarked.iter().map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
+        let unmarked: Vec<_> = unmarked.map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
         let mut lookups = Lookups { config_maps, secrets, tokens, claims, ..Lookups::default() };
         lookups.image_layers = self.image_layers(&used).await.map_err(failed)?;
         let republished = self.deps.csi_drivers.republishing(&self.state.lock().drivers);
@@ -214,23 +209,6 @@ impl Volumes {
         let (versions, attempted_at) = (Some(versions), Some(SystemTime::now()));
         *self.state.lock() = State { mounted, versions, released: false, drivers, attempted_at };
         Ok(())
-    }
-
-    /// The scheduler counts the trash as free space, so it must give way to new volumes. Entries of
-    /// the pod's own namespace stay until the space is used: their claims may be about to get them back.
-    async fn make_room(&self, new: &[&PersistentVolume]) {
-        for volume in new {
-            let bytes = volume.spec.capacity.get("storage").map_or(0, Quantity::value);
-            let (config, namespace) = (self.deps.config.clone(), self.pod_ref.namespace.clone());
-            let volume = (*volume).clone();
-            let make_room = move |trash: &Trash| {
-                let Ok(dir) = node_folder::mounted_folder(&volume, &config) else { return };
-                trash.make_room(&dir, bytes.unsigned_abs(), |entry| {
-                    entry.claim().is_none_or(|claim| *claim.namespace != *namespace)
-                });
-            };
-            self.deps.trash.unless_empty(make_room).await;
-        }
     }
 
     fn report_failure(&self, pod: &Pod, why: VolumeError) -> SyncError {

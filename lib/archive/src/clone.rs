@@ -23,7 +23,12 @@ use crate::{Error, MAX_DEPTH, MAX_XATTR_BYTES, proc_path};
 /// Creates the directory `to` with all that an archive of `from` would have. Files share their blocks
 /// if the file system has reflinks. The parent of `to` must be a staging directory, as for `unpack`.
 pub fn clone_tree(from: &Path, to: &Path) -> Result<(), Error> {
-    clone(from, to, None).map(drop)
+    clone_tree_with(from, to, &|_| {})
+}
+
+/// Like [`clone_tree`]. It calls `before_write` with the size of each range of data that it has to copy.
+pub fn clone_tree_with(from: &Path, to: &Path, before_write: &dyn Fn(u64)) -> Result<(), Error> {
+    clone(from, to, None, before_write).map(drop)
 }
 
 /// By the inode of a copy: the stamp of its original, and whether that changed during the copy.
@@ -38,7 +43,7 @@ pub struct Reflinked {
 impl Reflinked {
     /// Like [`clone_tree`], but it fails if a file cannot be reflinked.
     pub fn new(from: &Path, to: &Path) -> Result<Self, Error> {
-        Ok(Self { root: to.to_owned(), originals: clone(from, to, Some(Start::now()))? })
+        Ok(Self { root: to.to_owned(), originals: clone(from, to, Some(Start::now()), &|_| {})? })
     }
 
     /// Has the result that [`scan`](crate::scan) would have had when the copy was made.
@@ -51,7 +56,12 @@ impl Reflinked {
     }
 }
 
-fn clone(from: &Path, to: &Path, start: Option<Start>) -> Result<Originals, Error> {
+fn clone(
+    from: &Path,
+    to: &Path,
+    start: Option<Start>,
+    before_write: &dyn Fn(u64),
+) -> Result<Originals, Error> {
     let source = fs::open(from, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
     let source = File::from(source.map_err(Error::file("open", from))?);
     let metadata = source.metadata().map_err(Error::file("stat", from))?;
@@ -59,14 +69,15 @@ fn clone(from: &Path, to: &Path, start: Option<Start>) -> Result<Originals, Erro
     let create = |path| create_directory(CWD, path).map_err(Error::file("create", path));
     let (target, links) = (create(to)?, create(&links_path)?);
     let (path, buffer) = (from.to_owned(), vec![0; 2 * MAX_XATTR_BYTES]);
-    let mut cloner = Cloner { links, path, buffer, start, originals: Originals::new() };
+    let mut cloner =
+        Cloner { links, path, buffer, start, originals: Originals::new(), before_write };
     cloner.directory(&source, &target, 0)?;
     cloner.metadata(&source, &metadata, &target)?;
     skiff_host::tree::remove(&links_path).map_err(Error::file("remove", &links_path))?;
     Ok(cloner.originals)
 }
 
-struct Cloner {
+struct Cloner<'a> {
     /// Has one more link to the copy of each file with several links, named after the original.
     links: OwnedFd,
     /// Of the current entry. Only errors use it.
@@ -75,9 +86,10 @@ struct Cloner {
     /// Only for a [`Reflinked`].
     start: Option<Start>,
     originals: Originals,
+    before_write: &'a dyn Fn(u64),
 }
 
-impl Cloner {
+impl Cloner<'_> {
     fn directory(&mut self, source: &File, target: &OwnedFd, depth: usize) -> Result<(), Error> {
         if depth > MAX_DEPTH {
             let top = self.path.ancestors().nth(MAX_DEPTH).unwrap_or(&self.path);
@@ -131,7 +143,9 @@ impl Cloner {
                 _ => fs::ioctl_ficlone(&copy, &source).map_err(io::Error::from),
             };
             match reflinked {
-                Err(_) if self.start.is_none() => copy_data(&source, &copy, metadata.len()),
+                Err(_) if self.start.is_none() => {
+                    copy_data(&source, &copy, metadata.len(), self.before_write)
+                }
                 reflinked => reflinked,
             }
             .map_err(Error::file("copy", &self.path))?;
@@ -169,12 +183,19 @@ impl Cloner {
 }
 
 /// Data that is appended meanwhile is left out.
-fn copy_data(mut source: &File, mut target: &File, size: u64) -> io::Result<()> {
+fn copy_data(
+    mut source: &File,
+    mut target: &File,
+    size: u64,
+    before_write: &dyn Fn(u64),
+) -> io::Result<()> {
     let mut offset = 0;
     while let Some((start, end)) = next_data(source, offset)?.filter(|(start, _)| *start < size) {
         source.seek(SeekFrom::Start(start))?;
         target.seek(SeekFrom::Start(start))?;
-        io::copy(&mut source.take(end.min(size).saturating_sub(start)), &mut target)?;
+        let length = end.min(size).saturating_sub(start);
+        before_write(length);
+        io::copy(&mut source.take(length), &mut target)?;
         offset = end.max(start + 1);
     }
     target.set_len(size)

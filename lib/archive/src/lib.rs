@@ -17,9 +17,9 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 
-pub use clone::{Reflinked, clone_tree};
+pub use clone::{Reflinked, clone_tree, clone_tree_with};
 pub use pack::{pack, scan};
-pub use sink::{Checker, Entry, Kind, Metadata, Sink, Stamp, Time, Version};
+pub use sink::{Checker, Entry, Interruptible, Kind, Metadata, Sink, Stamp, Time, Version};
 pub use stream::{decode, encode};
 pub use unpack::{restore, sync, unpack};
 pub use verify::{Digest, verify};
@@ -42,6 +42,8 @@ pub enum Error {
     Input(io::Error),
     #[error("{0}")]
     Output(io::Error),
+    #[error("the copy was interrupted")]
+    Interrupted,
     #[error("the archive is truncated")]
     Truncated,
     #[error("the archive is corrupt: {0}")]
@@ -60,6 +62,8 @@ pub enum Error {
     TooManyAttributes(PathBuf),
     #[error("{0:?} has too many entries, or a file in it is too large: see the limits of backups")]
     TooLarge(PathBuf),
+    #[error("the sparse files are too large: see the limits of backups")]
+    TooSparse,
     #[error("the files in {0:?} differ from what was written: check the disk")]
     Differs(PathBuf),
     /// The error of the process that wrote the stream.

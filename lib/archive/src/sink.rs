@@ -148,6 +148,34 @@ impl Metadata {
     }
 }
 
+/// Passes a tree on, and fails at the next entry or data once `is_interrupted` returns true.
+pub struct Interruptible<'a> {
+    pub sink: &'a mut dyn Sink,
+    pub is_interrupted: &'a dyn Fn() -> bool,
+}
+
+impl Interruptible<'_> {
+    fn check(&self) -> Result<(), Error> {
+        if (self.is_interrupted)() { Err(Error::Interrupted) } else { Ok(()) }
+    }
+}
+
+impl Sink for Interruptible<'_> {
+    fn begin(&mut self, entry: &Entry<'_>) -> Result<(), Error> {
+        self.check()?;
+        self.sink.begin(entry)
+    }
+
+    fn data(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Error> {
+        self.check()?;
+        self.sink.data(offset, bytes)
+    }
+
+    fn end(&mut self, metadata: &Metadata) -> Result<(), Error> {
+        self.sink.end(metadata)
+    }
+}
+
 /// Stores nothing, and rejects every tree that [`restore`](crate::restore) would reject on any disk.
 #[derive(Default)]
 pub struct Checker {

@@ -10,6 +10,7 @@ use nix::sys::statvfs::statvfs;
 use tonic::{Code, Status};
 
 use super::super::connection::Connection;
+use crate::host::reclaimable;
 
 /// A pull leaves this much free, or 2% of a smaller file system.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -62,24 +63,24 @@ pub(super) async fn content_dir(connection: &Connection) -> Option<PathBuf> {
     plugins.iter().find_map(|plugin| plugin.exports.get("root").map(PathBuf::from))
 }
 
-/// Fails if a download of this size does not fit.
+/// Fails if a download of this size does not fit. The trash counts as free space, because it shrinks
+/// as the download fills the disk.
 pub(super) fn check_fits(dir: Option<&Path>, needed_bytes: u64) -> Result<(), Status> {
     let Some(dir) = dir else { return Ok(()) };
-    match headroom(dir) {
-        Some(free) if free.bytes < needed_bytes => Err(Status::resource_exhausted(format!(
-            "not enough disk space in {}: {needed_bytes} bytes are needed and {} are available",
-            dir.display(),
-            free.bytes
-        ))),
-        _ => Ok(()),
+    let Some(free) = headroom(dir) else { return Ok(()) };
+    let available_bytes = usable_bytes(free.bytes, reclaimable::bytes(dir));
+    if needed_bytes <= available_bytes {
+        return Ok(());
     }
+    Err(Status::resource_exhausted(format!(
+        "not enough disk space in {}: {needed_bytes} bytes are needed and {available_bytes} are available",
+        dir.display(),
+    )))
 }
 
-/// How much space was missing, if `message` has an error of `check_fits`.
-pub fn missing_bytes(message: &str) -> Option<u64> {
-    let (before, after) = message.rsplit_once(" bytes are needed and ")?;
-    let needed: u64 = before.rsplit(' ').next()?.parse().ok()?;
-    needed.checked_sub(after.split(' ').next()?.parse().ok()?)
+/// A download that has reached the reserve stops, even if the trash has yet to shrink.
+fn usable_bytes(free_bytes: u64, trash_bytes: u64) -> u64 {
+    if free_bytes == 0 { 0 } else { free_bytes.saturating_add(trash_bytes) }
 }
 
 /// True for the errors of this module, and for a full disk.
@@ -210,13 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn the_error_tells_how_much_space_is_missing() {
-        let error = check_fits(Some(Path::new("/")), u64::MAX).expect_err("no disk is that large");
-        assert!(missing_bytes(error.message()).is_some_and(|bytes| bytes > u64::MAX / 2));
-        assert_eq!(
-            missing_bytes("pull: in /a: 30 bytes are needed and 10 are available"),
-            Some(20)
-        );
-        assert_eq!(missing_bytes("not enough disk space to unpack a layer"), None);
+    fn a_download_may_count_on_the_trash_but_not_on_the_reserve() {
+        assert_eq!(usable_bytes(10, 20), 30);
+        assert_eq!(usable_bytes(0, 20), 0);
+        check_fits(Some(Path::new("/")), u64::MAX).expect_err("no disk is that large");
     }
 }

@@ -10,13 +10,14 @@
 
 mod exchange;
 mod plan;
+mod shrink;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,11 +32,12 @@ use skiff_proto::storage::{TRASH_DIR, TRASH_RETENTION, TrashEntry, parse_retenti
 use skiff_proto::{ObjectMeta, Timestamp};
 use tokio::sync::Notify;
 
-use self::plan::Space;
+use self::plan::{Candidate, Space};
 use super::{node_path, quota};
 use crate::config::Config;
-use crate::config::eviction::{Resource, Signal, Threshold};
-use crate::host::disk_usage::disk_usage;
+use crate::config::eviction::Resource;
+use crate::host::disk_usage::{DiskUsage, disk_usage};
+use crate::host::reclaimable::{self, device};
 use crate::host::{bounded, edge, mounts};
 
 const ENTRY_FILE: &str = "entry.json";
@@ -77,6 +79,8 @@ struct Stored {
     device: u64,
     /// For an entry of this process, so that a step of the clock cannot make it expire early.
     stays_until: Option<Instant>,
+    /// Counted once the disk is short of inodes.
+    inodes: Option<u64>,
 }
 
 impl Stored {
@@ -87,11 +91,17 @@ impl Stored {
             volumes_dir: volumes_dir.to_owned(),
             device: device(volumes_dir),
             stays_until,
+            inodes: None,
         }
     }
 
     fn dir(&self) -> PathBuf {
         entry_dir(&self.volumes_dir, &self.entry.id)
+    }
+
+    fn candidate(&self, resource: Resource) -> Candidate<'_> {
+        let usage = DiskUsage { bytes: self.entry.bytes, inodes: self.inodes.unwrap_or(0) };
+        Candidate::new(&self.entry.volume, usage, resource)
     }
 }
 
@@ -173,14 +183,16 @@ impl Trash {
     ) -> Result<Option<String>, TrashError> {
         let retention = self.retention(volume);
         if !retention.is_zero() && !dir.is_symlink() && has_files(dir)? {
-            let bytes = disk_usage(dir).bytes;
+            let usage = disk_usage(dir);
+            let mut may_retry = true;
             loop {
-                let entry = new_entry(volume, bytes, retention)?;
+                let entry = new_entry(volume, usage.bytes, retention)?;
                 let entry = TrashEntry { replaced: moved, moved, ..entry };
                 let added = self.add(file::parent(dir), entry, dir);
                 match added {
-                    Err(error)
-                        if error.is_disk_full() && self.erase_oldest(dir, &|| true, &|_| true) => {}
+                    Err(error) if error.is_disk_full() && self.erase_for(volume, usage, dir) => {}
+                    // Another thread may have freed the space.
+                    Err(error) if error.is_disk_full() && may_retry => may_retry = false,
                     Err(error) if error.is_disk_full() => {
                         tracing::warn!("erasing a deleted volume at once: {error}");
                         break;
@@ -235,63 +247,12 @@ impl Trash {
         result
     }
 
-    /// Makes room for `bytes` on the disk of `volumes_dir`, without leaving it short of space.
-    pub fn reserve(&self, volumes_dir: &Path, bytes: u64) -> Result<(), TrashError> {
-        self.reserve_except(volumes_dir, bytes, "")
-    }
-
-    fn reserve_except(&self, dir: &Path, bytes: u64, kept_id: &str) -> Result<(), TrashError> {
-        drop(self.lock_loaded(dir)?);
-        let capacity = space(dir, Resource::Storage).capacity;
-        let reserve = plan::reserve(Resource::Storage, capacity, &self.thresholds(dir));
-        let needed = bytes.saturating_add(reserve.unsigned_abs());
-        match capacity == 0 || self.make_room(dir, needed, |entry| entry.id != kept_id) {
-            true => Ok(()),
-            false => Err(TrashError::NoSpace(dir.to_owned(), bytes)),
-        }
-    }
-
     pub fn purge(&self, id: &str) -> Result<(), TrashError> {
         let (erasing, mut state) = (self.lock_erasing(), self.lock());
         let at = find(&state, id)?;
         self.discard(&mut state, at)?;
         drop(state);
         self.erase_discarded(&erasing).map(drop)
-    }
-
-    /// Erases the oldest entries that `may_go` accepts, until the disk of `dir` has `bytes` available.
-    /// If all of them together are too small for that, it erases none and returns false.
-    pub fn make_room(&self, dir: &Path, bytes: u64, may_go: impl Fn(&TrashEntry) -> bool) -> bool {
-        let (missing, device) = (|| bytes.saturating_sub(available_bytes(dir)), device(dir));
-        let would_help = || {
-            let state = self.lock();
-            let stored = state.entries.iter().filter(|stored| stored.device == device);
-            let entries = stored.map(|stored| &stored.entry).filter(|entry| may_go(entry));
-            let total = entries.map(|entry| entry.bytes).fold(0, u64::saturating_add);
-            (1..=total).contains(&missing())
-        };
-        while missing() > 0 && self.erase_oldest(dir, &would_help, &may_go) {}
-        missing() == 0
-    }
-
-    /// Frees `bytes` more on the file system of the images.
-    pub fn make_room_for_images(&self, bytes: u64) {
-        if let Some(dir) = &self.config.eviction.image_dir {
-            self.make_room(dir, available_bytes(dir).saturating_add(bytes), |_| true);
-        }
-    }
-
-    /// Erases the oldest entries of each disk that is short of space. It is quick if none is.
-    /// Afterwards, [`Self::bytes`] includes the entries from before a restart.
-    pub fn relieve_disk(&self) {
-        if !self.has_entries.load(Ordering::Relaxed) {
-            // `collect` retries a trash that cannot be read.
-            drop(self.lock());
-        }
-        for dir in self.watched_dirs() {
-            let is_short = || self.is_short_of_space(&dir);
-            while is_short() && self.erase_oldest(&dir, &is_short, &|_| true) {}
-        }
     }
 
     /// Runs `work` on another thread, unless the trash is empty.
@@ -301,7 +262,7 @@ impl Trash {
         }
     }
 
-    /// Erases what has expired, and the oldest entries while the disk is short of space. Returns when
+    /// Erases what has expired, and more entries while the disk is short of space. Returns when
     /// to do that again, which is never for an empty trash.
     pub fn collect(&self) -> Option<Duration> {
         let erasing = self.lock_erasing();
@@ -413,8 +374,9 @@ impl Trash {
             } else {
                 let known = state.entries.iter().find(|stored| stored.entry.id == id);
                 let stays_until = known.and_then(|stored| stored.stays_until);
+                let inodes = known.and_then(|stored| stored.inodes);
                 let (entry, volumes_dir) = (self.read_entry(&path, id), volumes_dir.to_owned());
-                entries.push(Stored { entry, volumes_dir, device, stays_until });
+                entries.push(Stored { entry, volumes_dir, device, stays_until, inodes });
             }
         }
         state.entries.retain(|stored| stored.volumes_dir != volumes_dir);
@@ -450,6 +412,8 @@ impl Trash {
             let (_, bytes) = disks.entry(*device).or_insert_with(|| (volumes_dir.clone(), 0));
             *bytes = entry.bytes.saturating_add(*bytes);
         }
+        let bytes_by_device = disks.iter().map(|(device, (_, bytes))| (*device, *bytes));
+        reclaimable::set(&self.config.volumes_dir, bytes_by_device.collect());
         *self.disks.lock() = disks;
         let has_entries = !state.entries.is_empty() || !state.discarded.is_empty();
         self.has_entries.store(has_entries, Ordering::Relaxed);
@@ -472,29 +436,6 @@ impl Trash {
             .and_then(|()| file::sync_entry(dir))
             .map_err(failed("sync", &data))?;
         Ok(id)
-    }
-
-    /// Erases what is already discarded, or else one entry on the disk of `dir`. `is_needed` decides
-    /// after other threads have freed their space. Returns false if it did nothing.
-    fn erase_oldest(
-        &self,
-        dir: &Path,
-        is_needed: &dyn Fn() -> bool,
-        may_go: &dyn Fn(&TrashEntry) -> bool,
-    ) -> bool {
-        let (erasing, device) = (self.lock_erasing(), device(dir));
-        if self.erase_discarded(&erasing).map_err(warn) == Ok(true) {
-            return true;
-        }
-        let Some(mut state) = is_needed().then(|| self.lock()) else { return false };
-        let is_next = |stored: &Stored| stored.device == device && may_go(&stored.entry);
-        let Some(at) = state.entries.iter().position(is_next) else { return false };
-        let entry = &state.entries[at].entry;
-        tracing::warn!("erasing {entry} early, because the disk is short of space");
-        self.discard(&mut state, at).unwrap_or_else(warn);
-        drop(state);
-        self.erase_discarded(&erasing).map_or_else(warn, drop);
-        true
     }
 
     /// Renames an entry, so that a half-erased volume can never be undeleted.
@@ -525,25 +466,6 @@ impl Trash {
         state.discarded.retain(|dir| !dirs.contains(dir));
         self.publish(&state);
         erased.into_iter().collect::<Result<(), _>>().map(|()| true)
-    }
-
-    /// The eviction thresholds that watch the disk of `dir`.
-    fn thresholds(&self, dir: &Path) -> Vec<Threshold> {
-        let Config { eviction, root_dir, .. } = &*self.config;
-        let mut thresholds = eviction.thresholds();
-        thresholds.retain(|threshold| match (threshold.signal, &eviction.image_dir) {
-            (Signal::ImageFs | Signal::ImageFsInodes, Some(images)) => {
-                device(images) == device(dir)
-            }
-            _ => device(root_dir) == device(dir),
-        });
-        thresholds
-    }
-
-    fn is_short_of_space(&self, dir: &Path) -> bool {
-        let thresholds = self.thresholds(dir);
-        let is_short = |resource| plan::is_short(resource, space(dir, resource), &thresholds);
-        is_short(Resource::Storage) || is_short(Resource::Inodes)
     }
 }
 
@@ -583,11 +505,6 @@ fn free_quota(beside: &Path, project: u32) -> Result<(), TrashError> {
     quota::free(beside, project).map_err(failed("free a quota in", beside))
 }
 
-/// The file system that has `dir`, or would have it.
-fn device(dir: &Path) -> u64 {
-    dir.ancestors().find_map(|dir| fs::metadata(dir).ok()).map_or(0, |found| found.dev())
-}
-
 fn space(dir: &Path, resource: Resource) -> Space {
     let Some(disk) = dir.ancestors().find_map(|dir| nix::sys::statvfs::statvfs(dir).ok()) else {
         return Space::default();
@@ -598,10 +515,6 @@ fn space(dir: &Path, resource: Resource) -> Space {
     };
     let amount = |count: u64| i64::try_from(count.saturating_mul(unit)).unwrap_or(i64::MAX);
     Space { available: amount(available), capacity: amount(capacity) }
-}
-
-fn available_bytes(dir: &Path) -> u64 {
-    space(dir, Resource::Storage).available.unsigned_abs()
 }
 
 fn warn(error: TrashError) {

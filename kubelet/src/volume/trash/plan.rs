@@ -1,8 +1,12 @@
-//! Decides how long a deleted volume stays, and how much of its disk the trash leaves free.
+//! Decides how much of its disk the trash leaves free, and which entry is erased for that.
 
 use std::time::Duration;
 
+use skiff_kit::fair::{self, Record};
+use skiff_proto::model::PersistentVolume;
+
 use crate::config::eviction::{Resource, Threshold};
+use crate::host::disk_usage::DiskUsage;
 
 /// The trash leaves a tenth of its disk free, up to these amounts.
 const MAX_RESERVE_BYTES: i64 = 2 << 30;
@@ -17,6 +21,34 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub struct Space {
     pub available: i64,
     pub capacity: i64,
+}
+
+/// An entry that may be erased.
+pub struct Candidate<'a> {
+    namespace: &'a str,
+    /// KiB or inodes, whichever the disk is short of.
+    amount: u64,
+}
+
+impl<'a> Candidate<'a> {
+    pub fn new(volume: &'a PersistentVolume, usage: DiskUsage, resource: Resource) -> Self {
+        let namespace = volume.spec.claim_ref.as_ref().map_or("", |claim| &claim.namespace);
+        let amount = if resource == Resource::Inodes { usage.inodes } else { usage.bytes >> 10 };
+        Self { namespace, amount }
+    }
+}
+
+/// The position of the oldest entry of the namespace that has the most. `candidates` has the oldest first.
+pub fn next_to_erase(candidates: &[Candidate<'_>]) -> Option<usize> {
+    // No sum can overflow, whatever an entry's record says.
+    let max = usize::MAX / candidates.len().max(1);
+    let mut records = Vec::new();
+    for Candidate { namespace, amount } in candidates {
+        let bytes = usize::try_from(*amount).unwrap_or(max).clamp(1, max);
+        records.push(Record { tenant: namespace, source: "", bytes });
+    }
+    let total: usize = records.iter().map(|record| record.bytes).sum();
+    fair::excess(&records, total.checked_sub(1)?).first().copied()
 }
 
 /// What must stay available. `thresholds` are those that evict pods because of this file system.
@@ -42,6 +74,19 @@ pub fn check_interval(available_bytes: i64) -> Duration {
 mod tests {
     use super::*;
     use crate::config::eviction::{Amount, Signal};
+
+    #[test]
+    fn the_largest_namespace_loses_its_oldest_entry() {
+        let next = |entries: &[(&'static str, u64)]| {
+            let candidates =
+                entries.iter().map(|&(namespace, amount)| Candidate { namespace, amount });
+            next_to_erase(&Vec::from_iter(candidates))
+        };
+        assert_eq!(next(&[]), None);
+        assert_eq!(next(&[("a", 0)]), Some(0));
+        assert_eq!(next(&[("a", 5), ("b", 1), ("b", 3), ("b", 3)]), Some(1));
+        assert_eq!(next(&[("a", 1), ("b", u64::MAX), ("b", u64::MAX)]), Some(1));
+    }
 
     #[test]
     fn the_trash_gives_way_before_an_eviction_threshold() {

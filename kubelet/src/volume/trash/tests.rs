@@ -66,7 +66,9 @@ impl Node {
 
 fn volume(claim: &str, retention: Option<&str>) -> PersistentVolume {
     let attributes = retention.map_or(json!({}), |time| json!({TRASH_RETENTION: time}));
-    let spec = json!({"claimRef": {"namespace": "shop", "name": claim}, "csi": {"volumeAttributes": attributes}});
+    // A claim is in the namespace `shop`, unless its name has the form `NAMESPACE.NAME`.
+    let namespace = claim.split_once('.').map_or("shop", |(namespace, _)| namespace);
+    let spec = json!({"claimRef": {"namespace": namespace, "name": claim}, "csi": {"volumeAttributes": attributes}});
     serde_json::from_value(json!({"metadata": {"name": claim}, "spec": spec})).expect("a volume")
 }
 
@@ -207,14 +209,78 @@ mod as_root {
             node.fill("growing", vec![1; 4 * MIB]);
             node.trash.collect();
             assert_eq!(node.claims(), ["b", "c"]);
-            let may_go = |entry: &TrashEntry| entry.volume.metadata.name != "b";
-            assert!(!node.trash.make_room(&node.config.volumes_dir, 12 << 20, may_go));
+            let kept = node.trash.list().expect("lists").remove(0).id;
+            let reserve = |bytes| node.trash.reserve_except(&node.config.volumes_dir, bytes, &kept);
+            reserve(10 << 20).expect_err("the other entry is too small");
             let large = TrashEntry { bytes: 15 << 20, ..TrashEntry::default() };
             let received = node.trash.receive(&node.config.volumes_dir, large, &mut io::empty());
             assert!(matches!(received, Err(TrashError::NoSpace(..))), "{received:?}");
             assert_eq!(node.claims(), ["b", "c"], "erasing them would not have helped");
-            assert!(node.trash.make_room(&node.config.volumes_dir, 10 << 20, may_go));
+            reserve(8 << 20).expect("makes room");
             assert_eq!(node.claims(), ["b"]);
+        });
+    }
+
+    #[test]
+    fn the_namespace_with_the_most_bytes_gives_way_first() {
+        on_small_disk(|node| {
+            node.delete("blog.posts", vec![1; 4 * MIB]);
+            for claim in ["a", "b", "c"] {
+                node.delete(claim, vec![1; 3 * MIB]);
+            }
+            node.fill("growing", vec![1; 6 * MIB]);
+            node.trash.collect();
+            assert_eq!(node.claims(), ["blog.posts", "b", "c"]);
+            node.trash.reserve(&node.config.volumes_dir, 4 << 20).expect("makes room");
+            assert_eq!(node.claims(), ["blog.posts", "c"]);
+        });
+    }
+
+    #[test]
+    fn the_namespace_with_the_most_inodes_gives_way_when_those_run_out() {
+        on_small_disk(|node| {
+            node.delete("blog.posts", vec![1; 5 * MIB]);
+            let dir = node.fill("tiny", "");
+            (0..50).for_each(|n| fs::write(dir.join(n.to_string()), "").expect("writes"));
+            node.trash.put(&volume("tiny", None), &dir).expect("moves");
+            node.restart();
+            use_all_inodes(node);
+            node.trash.collect();
+            assert_eq!(node.claims(), ["blog.posts"]);
+        });
+    }
+
+    #[test]
+    fn a_large_volume_does_not_displace_a_smaller_namespace_from_a_full_disk() {
+        on_small_disk(|node| {
+            node.delete("blog.posts", "text");
+            let dir = node.fill("large", "");
+            (0..).try_for_each(|n: u32| fs::write(dir.join(n.to_string()), "")).expect_err("fills");
+            assert_eq!(node.trash.put(&volume("large", None), &dir).expect("erases"), None);
+            assert_eq!(node.claims(), ["blog.posts"]);
+        });
+    }
+
+    #[test]
+    fn only_bytes_that_are_written_take_the_space_of_the_trash() {
+        on_small_disk(|node| {
+            let volumes = &node.config.volumes_dir;
+            node.delete("blog.posts", vec![1; 5 * MIB]);
+            assert_eq!(reclaimable::bytes(volumes) >> 20, 5);
+            node.trash.check_fits(volumes, 17 << 20).expect("the trash counts as free");
+            node.trash.check_fits(volumes, 19 << 20).expect_err("the reserve does not");
+            let clone = |from: &Path, to: &str| {
+                let make_room = |bytes| node.trash.make_room(volumes, bytes);
+                skiff_archive::clone_tree_with(from, &volumes.join(to), &make_room)
+                    .expect("copies");
+            };
+            let source = node.fill("source", "");
+            let file = fs::File::create(source.join("file")).expect("creates");
+            nix::fcntl::posix_fallocate(&file, 0, 8 << 20).expect("allocates");
+            clone(&source, "preallocated");
+            assert_eq!(node.claims(), ["blog.posts"]);
+            clone(&node.fill("source", vec![1; 8 * MIB]), "written");
+            assert_eq!(node.claims(), [""; 0]);
         });
     }
 

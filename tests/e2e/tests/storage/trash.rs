@@ -336,5 +336,10 @@ fn the_trash_causes_neither_disk_pressure_nor_a_pending_claim() {
     let claim = app("new", "skiff-local").replace("1Mi", "700Mi");
     cluster.apply(&claim.replace("{name: new}", "{name: new, namespace: other}"));
     cluster.wait_field(&["pod", "new", "-n", "other"], "{.status.phase}", "Running", TIMEOUT);
-    assert_eq!(run(&cluster, "volume trash"), "");
+    assert!(
+        run(&cluster, "volume trash").contains("default/large"),
+        "an empty claim needs no space"
+    );
+    disks[0].sh("fallocate -l 300M $(echo data/volumes/pvc-*)/file");
+    prints(&cluster, "volume trash", "No volumes found");
 }
