@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use skiff_client::event::Recorder;
@@ -170,9 +171,12 @@ impl Holds {
         let result = self.run(pod, report, ended).await;
         self.state.lock().active.remove(uid);
         // A hook's output may contain secrets, so only the command gets the error.
-        if result.is_err() {
-            let message =
-                "The hooks or the freeze of a backup failed, or the backup was interrupted";
+        if let Err(error) = &result {
+            let message = match error {
+                HoldError::Settings(error) => format!("The pod cannot be backed up: {error}"),
+                _ => "The hooks or the freeze of a backup failed, or the backup was interrupted"
+                    .into(),
+            };
             self.recorder.warning(&about_pod(pod), "BackupFailed", message);
         }
         result
@@ -276,21 +280,25 @@ impl Holds {
     }
 
     /// Finishes the holds of an earlier kubelet. Call it before any new hold: it thaws the pods at
-    /// once, and the future runs their post-hooks.
+    /// once, and the future runs their post-hooks. None of those waits for another.
     pub fn resume_all(self: Arc<Self>) -> impl Future<Output = ()> {
         let records = thaw_all(&self.config);
         for (path, _) in &records {
             let _ = fs::remove_file(path);
         }
         async move {
+            let runtime = &*self.runtime;
+            let mut hooks = Vec::new();
             for (_, record) in records {
-                let hook = record.post_hook.as_ref();
-                if run_hook(&*self.runtime, &record.container_id, "post-hook", hook).await.is_err()
-                {
-                    let container = record.container_id;
-                    tracing::warn!(container, "the post-hook of an interrupted backup failed");
-                }
+                hooks.push(async move {
+                    let hook = record.post_hook.as_ref();
+                    if run_hook(runtime, &record.container_id, "post-hook", hook).await.is_err() {
+                        let container = record.container_id;
+                        tracing::warn!(container, "the post-hook of an interrupted backup failed");
+                    }
+                });
             }
+            join_all(hooks).await;
         }
     }
 

@@ -22,7 +22,7 @@ use futures_util::StreamExt;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use skiff_archive::Sink;
+use skiff_archive::{Interruptible, Sink};
 use skiff_client::{Api, Target};
 use skiff_proto::model::{PersistentVolume, Pod};
 use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
@@ -156,12 +156,17 @@ pub(super) fn send(
     name: String,
     produce: impl FnOnce(&mut dyn Sink) -> Result<(), skiff_archive::Error> + Send + 'static,
 ) -> Outcome {
-    write_response(name, move |output| skiff_archive::encode(output, produce))
+    write_response(name, move |output| {
+        // Slow files may yield no block for hours, and the node serves only a few readers at once.
+        let client = output.0.clone();
+        let is_interrupted = &|| client.is_closed();
+        skiff_archive::encode(output, |sink| produce(&mut Interruptible { sink, is_interrupted }))
+    })
 }
 
 fn write_response(
     name: String,
-    write: impl FnOnce(&mut dyn Write) -> Result<(), skiff_archive::Error> + Send + 'static,
+    write: impl FnOnce(&mut Download) -> Result<(), skiff_archive::Error> + Send + 'static,
 ) -> Outcome {
     let permit = READS.try_acquire().map_err(|_| "too many backups are reading from this node")?;
     let (sender, response) = stream("application/octet-stream");

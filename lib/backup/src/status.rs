@@ -143,6 +143,21 @@ pub(crate) async fn update(
     api: &dyn Api,
     change: &(dyn Fn(&mut Vec<Entry>) + Sync),
 ) -> Result<(), Status> {
+    let change_data = |data: &mut BTreeMap<String, String>| {
+        // What cannot be parsed is a deadline or may be a newer release's, and stays.
+        let mut entries = Vec::new();
+        data.retain(|_, text| serde_json::from_str(text).map(|entry| entries.push(entry)).is_err());
+        change(&mut entries);
+        data.extend(entries.iter().map(|entry| (entry.key(), json!(entry).to_string())));
+    };
+    update_data(api, &change_data).await
+}
+
+/// Like [`update`], for the ConfigMap's keys and values.
+pub(crate) async fn update_data(
+    api: &dyn Api,
+    change: &(dyn Fn(&mut BTreeMap<String, String>) + Sync),
+) -> Result<(), Status> {
     let attempts = async {
         for _ in 0..MAX_CONFLICTS {
             match try_update(api, change).await {
@@ -158,7 +173,7 @@ pub(crate) async fn update(
 
 async fn try_update(
     api: &dyn Api,
-    change: &(dyn Fn(&mut Vec<Entry>) + Sync),
+    change: &(dyn Fn(&mut BTreeMap<String, String>) + Sync),
 ) -> Result<(), Status> {
     let target = skiff_client::Target::one(&resource::CONFIG_MAPS, NAMESPACE, NAME);
     let mut object: Value = match api.get(&target).await {
@@ -171,11 +186,8 @@ async fn try_update(
         Err(status) => return Err(status),
     };
     let before = BTreeMap::<String, String>::deserialize(&object["data"]).unwrap_or_default();
-    // What cannot be parsed may be a newer release's, and stays.
-    let (mut data, mut entries) = (before.clone(), Vec::new());
-    data.retain(|_, text| serde_json::from_str(text).map(|entry| entries.push(entry)).is_err());
-    change(&mut entries);
-    data.extend(entries.iter().map(|entry| (entry.key(), json!(entry).to_string())));
+    let mut data = before.clone();
+    change(&mut data);
     if data == before {
         return Ok(());
     }

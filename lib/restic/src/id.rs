@@ -2,7 +2,6 @@
 
 use std::{fmt, io};
 
-use data_encoding::HEXLOWER;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -22,8 +21,29 @@ impl Id {
 
     /// The ID that is the last segment of `path`.
     pub fn of_path(path: &str) -> Option<Self> {
-        let (name, mut id) = (path.rsplit('/').next()?.as_bytes(), Self::default());
-        (name.len() == 64 && HEXLOWER.decode_mut(name, &mut id.0).is_ok()).then_some(id)
+        Self::from_hex(path.rsplit('/').next()?)
+    }
+
+    fn from_hex(text: &str) -> Option<Self> {
+        let value = |digit: u8| match digit {
+            b'0'..=b'9' => Some(digit - b'0'),
+            b'a'..=b'f' => Some(digit - b'a' + 10),
+            _ => None,
+        };
+        let digits: &[u8; 64] = text.as_bytes().try_into().ok()?;
+        let mut id = Self::default();
+        for (byte, [high, low]) in id.0.iter_mut().zip(digits.as_chunks::<2>().0) {
+            *byte = value(*high)? << 4 | value(*low)?;
+        }
+        Some(id)
+    }
+
+    fn hex(&self) -> [u8; 64] {
+        let mut text = [0; 64];
+        for (digits, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(self.0) {
+            *digits = [byte >> 4, byte & 15].map(|value| b"0123456789abcdef"[usize::from(value)]);
+        }
+        text
     }
 }
 
@@ -35,20 +55,32 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&HEXLOWER.encode(&self.0))
+        f.write_str(str::from_utf8(&self.hex()).map_err(|_| fmt::Error)?)
     }
 }
 
+/// The hole of a sparse file is a long list of IDs, so neither direction allocates.
 impl Serialize for Id {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        serializer.serialize_str(str::from_utf8(&self.hex()).map_err(serde::ser::Error::custom)?)
     }
 }
 
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        Self::of_path(&text).ok_or_else(|| serde::de::Error::custom("expected a SHA-256 hash"))
+        struct Hex;
+        impl serde::de::Visitor<'_> for Hex {
+            type Value = Id;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a SHA-256 hash")
+            }
+
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Id, E> {
+                Id::from_hex(text).ok_or_else(|| E::custom("expected a SHA-256 hash"))
+            }
+        }
+        deserializer.deserialize_str(Hex)
     }
 }
 

@@ -17,8 +17,12 @@ use crate::{Error, Id, Reader, Writer};
 const MAX_PENDING_BYTES: usize = 400 << 20;
 /// What one blob or hole of a file takes in its tree, at most.
 const REFERENCE_BYTES: usize = 67;
-/// A long hole consists of blobs of these sizes. The second is what `restic restore --sparse` looks for.
-const ZERO_BLOB_BYTES: [u64; 2] = [8 << 20, 512 << 10];
+/// A hole consists of blobs of these sizes, each for as long as the hole has the second length left. The
+/// last is what `restic restore --sparse` looks for. The first takes much memory, so only huge holes use it.
+const ZERO_BLOBS: [(u64, u64); 3] =
+    [(64 << 20, 1 << 30), (8 << 20, (8 << 20) + (512 << 10)), (512 << 10, 512 << 10)];
+/// Of one volume. Each TiB adds about 1 MiB to its trees, which every later list and prune reads.
+const MAX_HOLE_BYTES: u64 = 256 << 40;
 const MAX_CHANGE_EXAMPLES: usize = 3;
 
 /// The files of an earlier backup, which need not be read again if they have the same version.
@@ -33,9 +37,16 @@ struct Contents {
 
 impl KnownFiles {
     /// The files below the tree `root` whose data is still in the repository.
-    pub fn load(reader: &mut Reader, root: Id) -> Result<Self, Error> {
+    pub fn load(
+        reader: &mut Reader,
+        root: Id,
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> Result<Self, Error> {
         let (index, mut files) = (reader.index.clone(), HashMap::new());
         reader.walk(root, &mut HashSet::new(), |node| {
+            if is_interrupted() {
+                return Err(io::Error::from(io::ErrorKind::Interrupted).into());
+            }
             let is_stored = |id: &Id| index.has((BlobType::Data, *id));
             if let (Some(version), Some(blobs)) = (node.version(), node.content)
                 && blobs.iter().all(is_stored)
@@ -78,6 +89,7 @@ pub struct Importer<'a> {
     linked: HashMap<u64, (Serialized, u64)>,
     pending_bytes: usize,
     data_bytes: u64,
+    hole_bytes: u64,
     root: Option<Node>,
     changes: Changes,
 }
@@ -104,6 +116,7 @@ impl<'a> Importer<'a> {
             linked: HashMap::new(),
             pending_bytes: 0,
             data_bytes: 0,
+            hole_bytes: 0,
             root: None,
             changes: Changes::default(),
         }
@@ -129,6 +142,11 @@ impl<'a> Importer<'a> {
             true => Ok(()),
             false => Err(ArchiveError::TooLarge(self.path())),
         }
+    }
+
+    fn count_hole(&mut self, bytes: u64) -> Result<(), ArchiveError> {
+        self.hole_bytes = self.hole_bytes.saturating_add(bytes);
+        if self.hole_bytes > MAX_HOLE_BYTES { Err(ArchiveError::TooSparse) } else { Ok(()) }
     }
 
     /// Appends a blob to the current file, `count` times.
@@ -163,14 +181,12 @@ impl<'a> Importer<'a> {
         if length == 0 {
             return Ok(());
         }
+        self.count_hole(length)?;
         self.reserve(REFERENCE_BYTES)?;
         self.current()?.node.holes.push((start, end));
-        let [large, small] = ZERO_BLOB_BYTES;
-        let large_count = length.saturating_sub(small) / large;
-        for (bytes, count) in
-            [(large, large_count), (small, (length - large_count * large) / small)]
-        {
-            if count > 0 {
+        for (bytes, min_length) in ZERO_BLOBS {
+            if let Some(spare) = length.checked_sub(min_length) {
+                let count = spare / bytes + 1;
                 self.end_chunk()?;
                 let id = self.writer.add_zeros(bytes as usize);
                 self.append(id, count as usize)?;
@@ -220,6 +236,9 @@ impl Sink for Importer<'_> {
                 let known = self.known.0.get(version);
                 let known = known.ok_or(ArchiveError::Corrupt("a file has no contents"))?;
                 self.reserve((known.blobs.len() + known.holes.len()) * REFERENCE_BYTES)?;
+                for (start, end) in &known.holes {
+                    self.count_hole(end.saturating_sub(*start))?;
+                }
                 (node.content, node.holes) = (Some(known.blobs.to_vec()), known.holes.to_vec());
                 self.offset = known.size;
             }

@@ -30,6 +30,8 @@ pub struct Writer {
     pub(crate) index: Arc<Index>,
     added: HashSet<(BlobType, Id)>,
     zeros: HashMap<usize, Id>,
+    /// The size of the blobs that the repository did not have, before compression. Holes do not count.
+    pub new_bytes: u64,
     /// Set it if a tree in the repository is corrupt. Then no existing tree is used.
     pub rewrites_trees: bool,
     pub(crate) shared: Arc<Shared>,
@@ -85,7 +87,7 @@ impl Writer {
         let threads: Vec<_> = (0..tuning.threads).map(spawn).collect::<io::Result<_>>()?;
         let jobs = (!threads.is_empty()).then_some(jobs);
         let (added, zeros) = Default::default();
-        Ok(Self { index, added, zeros, rewrites_trees: false, shared, jobs, threads })
+        Ok(Self { index, added, zeros, new_bytes: 0, rewrites_trees: false, shared, jobs, threads })
     }
 
     pub(crate) fn has(&self, key: (BlobType, Id)) -> bool {
@@ -97,6 +99,7 @@ impl Writer {
         let key = (kind, Id::of(&bytes));
         if !self.has(key) {
             self.added.insert(key);
+            self.new_bytes += bytes.len() as u64;
             let shared = &self.shared;
             match &self.jobs {
                 Some(jobs) => shared.attempt(|| jobs.send((key, bytes)).map_err(|_| crashed()))?,
@@ -111,7 +114,9 @@ impl Writer {
     /// Hashes each length only once.
     pub(crate) fn add_zeros(&mut self, length: usize) -> io::Result<Id> {
         if !self.zeros.contains_key(&length) {
+            let new_bytes = self.new_bytes;
             let id = self.add(BlobType::Data, vec![0; length])?;
+            self.new_bytes = new_bytes;
             self.zeros.insert(length, id);
         }
         Ok(self.zeros[&length])

@@ -1,9 +1,11 @@
 //! The flags of the backups with volumes that a server makes by itself.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
-use skiff_backup::volumes::{Exclusion, Retention};
+use skiff_admin::backup::parse_timeout;
+use skiff_backup::volumes::{Exclusion, Retention, Timeouts};
 use skiff_proto::schedule::Schedule;
 
 use super::{Faults, S3Args, ServerArgs, over};
@@ -35,9 +37,17 @@ pub struct BackupArgs {
     /// Number of months whose last scheduled backup is kept [default: 6]
     #[arg(long, value_name = "NUMBER")]
     backup_keep_monthly: Option<usize>,
+    /// Time after which a scheduled backup skips a volume, including its hooks [default: 1h, or
+    /// the schedule's interval if that is shorter]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    backup_volume_timeout: Option<Duration>,
+    /// Time after which a scheduled backup skips the remaining volumes of a namespace [default:
+    /// twice the volume timeout]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    backup_namespace_timeout: Option<Duration>,
 }
 over!(BackupArgs: backup_schedule backup_dir backup_exclude backup_keep_last backup_keep_daily
-    backup_keep_weekly backup_keep_monthly);
+    backup_keep_weekly backup_keep_monthly backup_volume_timeout backup_namespace_timeout);
 
 #[derive(Debug, Clone)]
 pub struct Backups {
@@ -48,6 +58,7 @@ pub struct Backups {
     pub passphrase_file: Option<PathBuf>,
     pub exclude: Vec<Exclusion>,
     pub retention: Retention,
+    pub timeouts: Timeouts,
 }
 
 /// `None` if the server makes no backups.
@@ -85,6 +96,10 @@ pub(super) fn checked(
             weekly: args.backup_keep_weekly.unwrap_or(RETENTION.weekly),
             monthly: args.backup_keep_monthly.unwrap_or(RETENTION.monthly),
         },
+        timeouts: Timeouts {
+            volume: args.backup_volume_timeout,
+            namespace: args.backup_namespace_timeout,
+        },
     })
 }
 
@@ -92,6 +107,21 @@ pub(super) fn checked(
 mod tests {
     use super::*;
     use crate::config::file::parse;
+
+    #[test]
+    fn the_time_limits_are_positive_durations() {
+        let file = |time| {
+            format!(
+                "{{backup-schedule: '@daily', backup-dir: /mnt, backup-volume-timeout: {time}}}"
+            )
+        };
+        let server = parse(&file("1h30m")).expect("valid keys");
+        let backups = checked(&server, false, &mut Faults::default()).expect("a schedule");
+        assert_eq!(backups.timeouts.volume, Some(Duration::from_secs(5400)));
+        for invalid in ["0", "-1m", "10", "soon"] {
+            assert!(parse::<ServerArgs>(&file(invalid)).is_err(), "{invalid}");
+        }
+    }
 
     #[test]
     fn a_schedule_needs_a_place_and_other_keys_need_a_schedule() {

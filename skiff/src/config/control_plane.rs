@@ -117,7 +117,7 @@ impl ControlPlane {
 impl Embedded {
     /// `None` if the server makes no backups by itself.
     pub fn backups(&self) -> Option<schedule::backups::Settings> {
-        let Backups { schedule, dir, s3, passphrase_file, exclude, retention } =
+        let Backups { schedule, dir, s3, passphrase_file, exclude, retention, timeouts } =
             self.backups.clone()?;
         Some(schedule::backups::Settings {
             node: self.settings.node_name.clone(),
@@ -131,6 +131,7 @@ impl Embedded {
             passphrase_file,
             exclude,
             retention,
+            timeouts,
         })
     }
 

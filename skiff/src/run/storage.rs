@@ -168,11 +168,12 @@ pub fn snapshots(
     component(|(storage, api): (Storage, Access), part: Part| async move {
         let store = storage.embedded().context("snapshots need the embedded store")?;
         part.ready()();
-        let (backups, cluster_id) = (config.backups(), store.identity().cluster_id);
+        let backups = config.backups();
         let node = (config.settings.node_name.clone(), backups.is_some());
-        let snapshots = schedule::run(config.snapshots(), node, store, api.as_admin(), problem);
+        let snapshots =
+            schedule::run(config.snapshots(), node, store.clone(), api.as_admin(), problem);
         let backups =
-            backups.map(|settings| schedule::backups::run(settings, cluster_id, api.as_admin()));
+            backups.map(|settings| schedule::backups::run(settings, store, api.as_admin()));
         let running = futures_util::future::join_all([snapshots].into_iter().chain(backups));
         part.shutdown.run_until_cancelled(running).await;
         Ok(())

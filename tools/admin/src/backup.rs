@@ -19,13 +19,14 @@ use skiff_backup::status;
 use skiff_backup::target::Target;
 use skiff_backup::volumes::{
     self, BackupError, CreateRequest, Exclusion, Listed, Place, Progress, Pruned, Summary,
-    format_bytes,
+    Timeouts, format_bytes,
 };
 use skiff_cli::out::{print, tell};
 use skiff_cli::table;
 use skiff_cluster::directories::DATA_DIR;
 use skiff_cluster::node_name;
 use skiff_proto::Timestamp;
+use skiff_proto::go_duration::GoDuration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
@@ -76,9 +77,16 @@ struct PlaceArgs {
 struct CreateArgs {
     /// Name of the backup [default: the node name and the time]
     name: Option<String>,
-    /// Skip the volumes that cannot be read, such as those of a node that is down, instead of failing
+    /// Succeed even if volumes are skipped, such as those of a node that is down
     #[arg(long)]
     allow_incomplete: bool,
+    /// Time after which a volume is skipped, including its hooks [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    volume_timeout: Option<Duration>,
+    /// Time after which the remaining volumes of a namespace are skipped [default: twice the
+    /// volume timeout]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    namespace_timeout: Option<Duration>,
     /// Leave out the data of this namespace or claim. Repeatable
     #[arg(long, value_name = "NAMESPACE[/CLAIM]", value_delimiter = ',')]
     exclude: Vec<Exclusion>,
@@ -158,6 +166,11 @@ pub async fn run(
     Ok(0)
 }
 
+pub fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+    let timeout = text.parse().ok().and_then(GoDuration::positive);
+    timeout.filter(|time| !time.is_zero()).ok_or("expected a positive duration, such as 30m or 4h")
+}
+
 impl PlaceArgs {
     fn target(&self, data_dir: &Path, server: ServerFile) -> anyhow::Result<Target> {
         skiff_command::set_backups(self.s3.flags().path("--dir", self.dir.as_ref()));
@@ -215,6 +228,7 @@ async fn create(args: CreateArgs, server: ServerFile) -> anyhow::Result<()> {
         node,
         allow_incomplete,
         exclude,
+        timeouts: Timeouts { volume: args.volume_timeout, namespace: args.namespace_timeout },
         is_scheduled: false,
     };
     let target = place.target.to_string();

@@ -13,7 +13,7 @@ const CLOCK_SKEW_SECONDS: i64 = 120;
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
     pub backups: Vec<String>,
-    /// One for each schedule that fails, and each server whose last backup has failed.
+    /// One for each schedule that fails or is overdue, and each server whose last backup has failed.
     pub failures: Vec<String>,
 }
 
@@ -87,8 +87,27 @@ fn summarize(config_map: &Value, now: SystemTime) -> Summary {
     let printable = |text: String| text.replace(char::is_control, " ");
     Summary {
         backups: lines.into_iter().map(printable).collect(),
-        failures: failures.iter().map(failure).map(printable).collect(),
+        failures: failures
+            .iter()
+            .map(failure)
+            .chain(overdue(config_map, now))
+            .map(printable)
+            .collect(),
     }
+}
+
+/// A line for each deadline that has passed. `lib/backup/src/schedule/deadline.rs` writes them.
+fn overdue(config_map: &Value, now: SystemTime) -> Vec<String> {
+    let limit = Timestamp::seconds(now).unix() - CLOCK_SKEW_SECONDS;
+    let line = |(key, text): (&String, &Value)| {
+        let (node, what) = key.rsplit_once(".overdue.")?;
+        let deadline = Timestamp::parse(text.as_str()?).filter(|time| time.unix() < limit)?;
+        Some(format!(
+            "The scheduled {what} on {node} is overdue: it should have finished {} ago. Check that the server runs, and read its log",
+            duration::human(deadline.elapsed_at(now))
+        ))
+    };
+    config_map["data"].as_object().into_iter().flatten().filter_map(line).collect()
 }
 
 #[cfg(test)]
@@ -109,6 +128,21 @@ mod tests {
         let noon = Timestamp::parse("2026-01-31T12:00:00Z").expect("a time").system_time();
         let Summary { backups, failures } = summarize(&json!({"data": data}), noon);
         assert_eq!([backups, failures].concat(), expected);
+    }
+
+    #[test]
+    fn a_deadline_that_has_passed_is_a_failure() {
+        let data = json!({
+            "a.example.overdue.backup": "2026-01-31T08:00:00Z",
+            "a.example.overdue.snapshot": "2026-01-31T13:00:00Z",
+            "b.overdue.snapshot": "2026-01-31T11:59:30Z",
+        });
+        let noon = Timestamp::parse("2026-01-31T12:00:00Z").expect("a time").system_time();
+        let Summary { backups, failures } = summarize(&json!({"data": data}), noon);
+        assert_eq!(backups, ["Last backup: none recorded."]);
+        let expected =
+            "The scheduled backup on a.example is overdue: it should have finished 4h ago";
+        assert!(matches!(&failures[..], [one] if one.starts_with(expected)), "{failures:?}");
     }
 
     #[test]

@@ -19,19 +19,23 @@ use skiff_kit::metrics::{self, Page};
 use skiff_proto::ObjectReference;
 use skiff_proto::Timestamp;
 use skiff_proto::schedule::Schedule;
+use skiff_store::Store;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
+use super::deadline::{self, Task};
 use super::{MAX_WAIT_SECONDS, Reload, now, plan};
 use crate::sealed::Passphrase;
 use crate::snapshot::Source;
 use crate::status::{self, Job};
 use crate::target::Target;
 use crate::volumes::{
-    self, BackupError, CreateRequest, Exclusion, Place, Progress, Retention, format_bytes,
+    self, BackupError, CreateRequest, Exclusion, Expiry, Place, Progress, Retention, Timeouts,
+    format_bytes,
 };
 
 /// The command that calls [`Run::execute`].
 pub const COMMAND: &str = "run-scheduled";
+const MAX_NAMED_LOSSES: usize = 10;
 const STATE_FILE: &str = "backups.json";
 const FIRST_RETRY: Duration = Duration::from_secs(60);
 const LAST_RETRY: Duration = Duration::from_secs(3600);
@@ -45,6 +49,7 @@ pub struct Settings {
     pub passphrase_file: Option<PathBuf>,
     pub exclude: Vec<Exclusion>,
     pub retention: Retention,
+    pub timeouts: Timeouts,
 }
 
 /// The server sends it to the process as one line of JSON, and closes the pipe to interrupt it.
@@ -58,6 +63,7 @@ pub struct Run {
     passphrase: Option<Passphrase>,
     exclude: Vec<Exclusion>,
     retention: Retention,
+    timeouts: Timeouts,
 }
 
 /// The process prints it as JSON.
@@ -72,7 +78,7 @@ pub enum Outcome {
 impl Run {
     /// Blocks.
     pub fn execute(self, source: Source, progress: &Progress) -> Outcome {
-        let Self { name, node, exclude, retention, .. } = self;
+        let Self { name, node, exclude, retention, timeouts, .. } = self;
         let place = Place::new(self.target, self.passphrase);
         let request = CreateRequest {
             name,
@@ -80,6 +86,7 @@ impl Run {
             node,
             allow_incomplete: true,
             exclude,
+            timeouts,
             is_scheduled: true,
         };
         let (name, target) = (&request.name, &place.target);
@@ -97,42 +104,58 @@ impl Run {
         let saved = format!(
             "Backup {name} saved in {target}. Volumes: {volumes}. Added: {added}. Warnings: {warnings}"
         );
-        match (expire(&place, (retention, name), progress), summary.skipped_volumes) {
-            (_, count @ 1..) => Outcome::Incomplete(format!(
-                "{name} has skipped {count} of its volumes: `{}` and the server's log say why",
+        let mut problems = Vec::new();
+        if let count @ 1.. = summary.skipped_volumes {
+            let labels = place.skipped_labels(&summary).map(|labels| format!(" ({labels})"));
+            problems.push(format!(
+                "{name} has skipped {count} of its volumes{}: `{}` and the server's log say why",
+                labels.unwrap_or_default(),
                 skiff_command::host("backup verify").arg(name).with(&target.flags())
-            )),
-            (Err(error), _) if error.io_kind() == Some(ErrorKind::PermissionDenied) => {
-                Outcome::Saved(format!(
-                    "{saved}. Older backups stay, because the credentials may not delete"
-                ))
+            ));
+        }
+        progress.begin("Checking the earlier backups".to_owned());
+        let expired = place.plan_expiry(retention, name).and_then(|expiry| {
+            problems.extend(describe_last_copies(&expiry, progress));
+            place.expire(&expiry.deleted, progress)
+        });
+        let saved = match expired {
+            Err(error) if error.io_kind() == Some(ErrorKind::PermissionDenied) => {
+                format!("{saved}. Older backups stay, because the credentials may not delete")
             }
             // The next run frees the space.
-            (Ok(()) | Err(BackupError::Repository(skiff_restic::Error::Locked(_))), _) => {
-                Outcome::Saved(saved)
+            Ok(()) | Err(BackupError::Repository(skiff_restic::Error::Locked(_))) => saved,
+            Err(error) => {
+                problems.push(format!("{name} was saved, but older data was not deleted: {error}"));
+                saved
             }
-            (Err(error), _) => Outcome::Incomplete(format!(
-                "{name} was saved, but older data was not deleted: {error}"
-            )),
+        };
+        if problems.is_empty() {
+            Outcome::Saved(saved)
+        } else {
+            Outcome::Incomplete(problems.join(". "))
         }
     }
 }
 
-fn expire(
-    place: &Place,
-    (retention, newest): (Retention, &str),
-    progress: &Progress,
-) -> Result<(), BackupError> {
-    progress.begin("Checking the earlier backups".to_owned());
-    let listing = place.list()?;
-    let expired = retention.expired(&listing.finished, newest);
-    for name in &expired {
-        match place.delete(name, progress) {
-            Err(BackupError::NotFound(..)) => {}
-            deleted => deleted.map(|_| progress.report(&format!("Deleted backup {name}")))?,
-        }
+/// The log gets every volume that loses its last copy, and the result the first few.
+fn describe_last_copies(expiry: &Expiry, progress: &Progress) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for label in &expiry.lost {
+        progress.warn(&format!("the retention deletes the last copy of {label}"));
     }
-    if expired.is_empty() { Ok(()) } else { place.prune(progress).map(drop) }
+    if !expiry.lost.is_empty() {
+        let labels: Vec<_> = expiry.lost.iter().take(MAX_NAMED_LOSSES).cloned().collect();
+        sentences.push(format!(
+            "The retention deletes the last copy of {} of them: {}",
+            expiry.lost.len(),
+            labels.join(", ")
+        ));
+    }
+    if !expiry.kept.is_empty() {
+        let names: Vec<_> = expiry.kept.iter().cloned().collect();
+        sentences.push(format!("Kept for their last copies: {}", names.join(", ")));
+    }
+    sentences
 }
 
 /// `<data-dir>/backups.json`. The times are Unix seconds.
@@ -158,8 +181,9 @@ impl State {
 }
 
 /// Follows the schedule, and never returns.
-pub fn run(settings: Settings, cluster_id: u64, api: Arc<dyn Api>) -> BoxFuture<'static, ()> {
+pub fn run(settings: Settings, store: Arc<Store>, api: Arc<dyn Api>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let cluster_id = store.identity().cluster_id;
         let path = settings.data_dir.join(STATE_FILE);
         let stored = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let state =
@@ -182,11 +206,21 @@ pub fn run(settings: Settings, cluster_id: u64, api: Arc<dyn Api>) -> BoxFuture<
             }
             // After the clock is set back, the schedule continues from the new time.
             let done = current.done.min(from);
+            // A long backup delays the next one, which is no fault of that one.
+            let due = plan::next_backup(&settings.schedule, done, current.last_run.min(from));
+            let deadline = plan::deadline(&settings.schedule, due, plan::MAX_BACKUP_SECONDS);
+            let record =
+                deadline::record(&*api, &store, &settings.node, Task::Backup, Some(deadline));
+            let mut wake_at = from + MAX_WAIT_SECONDS;
+            if let Err(status) = record.await {
+                tracing::warn!(
+                    "cannot record when the next backup is due, and will retry: {status}"
+                );
+                wake_at = from + FIRST_RETRY.as_secs().cast_signed();
+            }
             let at = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.max(0).unsigned_abs());
             until_outside(
-                at(from)
-                    ..at(plan::next_backup(&settings.schedule, done, not_before)
-                        .min(from + MAX_WAIT_SECONDS)),
+                at(from)..at(plan::next_backup(&settings.schedule, done, not_before).min(wake_at)),
             )
             .await;
             let Some(slot) =
@@ -199,7 +233,7 @@ pub fn run(settings: Settings, cluster_id: u64, api: Arc<dyn Api>) -> BoxFuture<
             let time = Timestamp::from_unix(slot)
                 .map(|time| time.to_string().replace(':', ""))
                 .unwrap_or_default();
-            let outcome = start(&settings, format!("scheduled_{time}_{cluster_id:x}")).await;
+            let outcome = start(&settings, slot, format!("scheduled_{time}_{cluster_id:x}")).await;
             let outcome = outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
             (current.last_run, current.has_failed) = (now(), !matches!(outcome, Outcome::Saved(_)));
             current.last_success = if current.has_failed { current.last_success } else { now() };
@@ -216,8 +250,10 @@ pub fn run(settings: Settings, cluster_id: u64, api: Arc<dyn Api>) -> BoxFuture<
     })
 }
 
-async fn start(settings: &Settings, name: String) -> io::Result<Outcome> {
+async fn start(settings: &Settings, slot: i64, name: String) -> io::Result<Outcome> {
     let passphrase = settings.passphrase_file.as_deref().map(Passphrase::read).transpose();
+    let mut timeouts = settings.timeouts;
+    timeouts.volume.get_or_insert_with(|| plan::volume_timeout(&settings.schedule, slot));
     let run = Run {
         data_dir: settings.data_dir.clone(),
         store_endpoint: settings.store_endpoint.clone(),
@@ -227,6 +263,7 @@ async fn start(settings: &Settings, name: String) -> io::Result<Outcome> {
         passphrase: passphrase.map_err(io::Error::other)?,
         exclude: settings.exclude.clone(),
         retention: settings.retention,
+        timeouts,
     };
     let mut command = tokio::process::Command::new("/proc/self/exe");
     command.arg0("skiff").args(["backup", COMMAND]);

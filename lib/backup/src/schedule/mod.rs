@@ -4,6 +4,7 @@
 
 pub mod backups;
 mod changes;
+mod deadline;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use skiff_store::{SnapshotStatus, Store, remote};
 use tokio::sync::watch;
 
 use self::changes::Digest;
+use self::deadline::Task;
 pub(crate) use self::plan::required_bytes;
 use self::plan::{Previous, START_DELAY_SECONDS};
 use crate::sealed::{self, Passphrase};
@@ -120,7 +122,17 @@ pub fn run(
             });
         };
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
-        while status::update(&*api, &tidy).await.is_err() && is_off {
+        let remove_stale = || async {
+            status::update(&*api, &tidy).await?;
+            if is_off {
+                deadline::record(&*api, &store, &node, Task::Snapshot, None).await?;
+            }
+            if !has_backups {
+                deadline::record(&*api, &store, &node, Task::Backup, None).await?;
+            }
+            Ok::<_, Status>(())
+        };
+        while remove_stale().await.is_err() && is_off {
             tokio::time::sleep(backoff.next()).await;
         }
         let Some(settings) = settings else { return std::future::pending().await };
@@ -161,6 +173,9 @@ impl Saver {
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         let mut from = now();
         let mut save_at = plan::first_save(&schedule, previous, self.state.time, from);
+        let is_missed = save_at <= from + START_DELAY_SECONDS;
+        // After a failure, the first round records it.
+        self.record_deadline(api, save_at, is_missed).await;
         // The first round resumes an upload that failed before the start, and corrects the status.
         let (mut retry_at, mut is_due) = (from + START_DELAY_SECONDS, false);
         loop {
@@ -175,13 +190,22 @@ impl Saver {
             if is_scheduled || is_set_back {
                 save_at = plan::next_save(&schedule, self.state.time, from);
             }
-            retry_at = if succeeded {
+            let is_recorded = self.record_deadline(api, save_at, false).await;
+            retry_at = if succeeded && is_recorded {
                 backoff.reset();
                 i64::MAX
             } else {
                 from + backoff.next().as_secs() as i64
             };
         }
+    }
+
+    /// Returns false if that has to be retried.
+    async fn record_deadline(&self, api: &dyn Api, save_at: i64, is_missed: bool) -> bool {
+        let Settings { node, schedule, .. } = &self.settings;
+        let task = if is_missed { Task::MissedSnapshot } else { Task::Snapshot };
+        let time = plan::deadline(schedule, save_at, plan::MAX_SNAPSHOT_SECONDS);
+        deadline::record(api, &self.store, node, task, Some(time)).await.is_ok()
     }
 
     /// Saves if that is due, uploads, and reports. Returns false if a step has to be retried.

@@ -1,7 +1,11 @@
 //! When to save, and whether a snapshot fits. Pure. Times are Unix seconds.
 
+use std::time::Duration;
+
 use skiff_proto::schedule::Schedule;
 use skiff_proto::time_zone::TimeZone;
+
+use crate::volumes::DEFAULT_VOLUME_TIMEOUT;
 
 /// Keeps snapshots out of the way of a start.
 pub const START_DELAY_SECONDS: i64 = 10;
@@ -9,6 +13,11 @@ pub const START_DELAY_SECONDS: i64 = 10;
 pub const BACKUP_START_DELAY_SECONDS: i64 = 120;
 /// The longest wait for a cluster's first snapshot, and for one that replaces a snapshot from the future.
 const CATCH_UP_SECONDS: i64 = 600;
+/// How long after its time an unfinished snapshot or backup is overdue, at the latest.
+pub const MAX_SNAPSHOT_SECONDS: i64 = 3600;
+pub const MAX_BACKUP_SECONDS: i64 = 6 * 3600;
+/// A shorter interval does not shorten the time limits any further.
+const MIN_INTERVAL_SECONDS: i64 = 60;
 const MAX_RESERVE_BYTES: u64 = 1 << 30;
 
 /// What is known at a start about the last snapshot.
@@ -48,6 +57,21 @@ pub fn next_backup(schedule: &Schedule, done: i64, not_before: i64) -> i64 {
 /// The last scheduled time since `done`. Earlier ones that were missed are not made up for.
 pub fn due_backup(schedule: &Schedule, done: i64, now: i64) -> Option<i64> {
     schedule.latest(aligned(schedule, done), now, &TimeZone::UTC)
+}
+
+/// From one scheduled time to the next.
+fn interval(schedule: &Schedule, time: i64) -> i64 {
+    after(schedule, time).saturating_sub(time).max(MIN_INTERVAL_SECONDS)
+}
+
+/// When the run that is due at `due` is overdue: once the next one is due, or after `max_seconds`.
+pub fn deadline(schedule: &Schedule, due: i64, max_seconds: i64) -> i64 {
+    due.saturating_add(interval(schedule, due).min(max_seconds))
+}
+
+/// The default time limit of a volume in the backup of the scheduled time `slot`.
+pub fn volume_timeout(schedule: &Schedule, slot: i64) -> Duration {
+    Duration::from_secs(interval(schedule, slot).unsigned_abs()).min(DEFAULT_VOLUME_TIMEOUT)
 }
 
 /// Gives all servers the same times for `@every`.
@@ -94,6 +118,17 @@ mod tests {
             assert_eq!(next_backup(&schedule, HOUR + 7, 0), 6 * HOUR, "{text}");
             assert_eq!(due_backup(&schedule, 6 * HOUR, 11 * HOUR), None, "{text}");
             assert_eq!(due_backup(&schedule, HOUR + 7, 20 * HOUR), Some(18 * HOUR), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_frequent_schedule_has_shorter_limits() {
+        for (text, volume_seconds, overdue_seconds) in
+            [("@every 1s", 60, 60), ("*/15 * * * *", 900, 900), ("@daily", 3600, 6 * HOUR)]
+        {
+            let schedule = Schedule::parse(text).expect("valid");
+            assert_eq!(volume_timeout(&schedule, 0).as_secs(), volume_seconds, "{text}");
+            assert_eq!(deadline(&schedule, 0, MAX_BACKUP_SECONDS), overdue_seconds, "{text}");
         }
     }
 

@@ -192,3 +192,28 @@ fn a_snapshot_that_would_fill_the_disk_is_not_started() {
     assert!(matches!(check_space(&dir, u64::MAX / 2), Err(ScheduleError::NoSpace { .. })));
     assert_eq!(plan::required_bytes(1, 200), 11);
 }
+
+#[tokio::test]
+async fn a_restart_does_not_postpone_the_deadline_of_a_missed_snapshot() {
+    let server = Server::start().await;
+    let api = &*server.api;
+    let store = &*server.saver.store;
+    let deadlines = || async {
+        let found = parking_lot::Mutex::new(Vec::new());
+        let copy = |data: &mut std::collections::BTreeMap<String, String>| {
+            *found.lock() = data.iter().map(|(key, time)| format!("{key} {time}")).collect();
+        };
+        status::update_data(api, &copy).await.expect("reads");
+        found.into_inner()
+    };
+    deadline::record(api, store, "removed", Task::Backup, Some(0)).await.expect("records");
+    assert!(server.saver.record_deadline(api, 0, false).await);
+    assert!(server.saver.record_deadline(api, 86_400, true).await);
+    assert_eq!(deadlines().await, ["n1.overdue.snapshot 1970-01-01T01:00:00Z"]);
+    assert_eq!(server.kinds().await, [], "a deadline is no backup");
+    assert!(server.saver.record_deadline(api, 86_400, false).await);
+    assert_eq!(deadlines().await, ["n1.overdue.snapshot 1970-01-02T01:00:00Z"]);
+    deadline::record(api, store, "n1", Task::Snapshot, None).await.expect("removes");
+    assert_eq!(deadlines().await, [""; 0]);
+    server.stop().await;
+}

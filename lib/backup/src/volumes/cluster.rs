@@ -34,6 +34,8 @@ const UNKNOWN_PARAMETER: &str = "expected one of the parameters read,";
 /// The error of later releases.
 const UNSUPPORTED_MOVE: &str = "does not support the parameter move-";
 const UNSUPPORTED_SCAN: &str = "does not support the parameter scan";
+/// The line with which a kubelet rejects a second hold of a pod.
+const POD_IS_BUSY: &str = "another backup is using the pod: try again when it has finished";
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 8;
@@ -45,6 +47,8 @@ pub struct Cluster {
     rest: Rest,
     runtime: Handle,
     interrupt: CancellationToken,
+    /// See [`Self::for_at_most`].
+    _timer: Option<AbortOnDropHandle<()>>,
 }
 
 /// A pod whose pre-hook has run, and which is frozen if it asked for that. Dropping this resumes it.
@@ -94,7 +98,28 @@ impl Cluster {
     }
 
     pub fn new(api: Arc<dyn Api>, rest: Rest, interrupt: CancellationToken) -> Self {
-        Self { api, rest, runtime: Handle::current(), interrupt }
+        Self { api, rest, runtime: Handle::current(), interrupt, _timer: None }
+    }
+
+    /// The same cluster, whose calls are also interrupted once `limit` has passed.
+    pub(super) fn for_at_most(&self, limit: Duration) -> Self {
+        let interrupt = self.interrupt.child_token();
+        let token = interrupt.clone();
+        let timer = self.runtime.spawn(async move {
+            tokio::time::sleep(limit).await;
+            token.cancel();
+        });
+        Self {
+            api: self.api.clone(),
+            rest: self.rest.clone(),
+            runtime: self.runtime.clone(),
+            interrupt,
+            _timer: Some(AbortOnDropHandle::new(timer)),
+        }
+    }
+
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.interrupt.is_cancelled()
     }
 
     pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BackupError> {
@@ -314,6 +339,7 @@ impl Hold {
             {
                 Some(warning) => self.warnings.push(format!("pod {}: {warning}", self.pod)),
                 None if line == expected => return Ok(()),
+                None if line == POD_IS_BUSY => return Err(BackupError::PodBusy(self.pod.clone())),
                 None => return Err(BackupError::Pod(self.pod.clone(), line)),
             }
         }

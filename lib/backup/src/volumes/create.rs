@@ -1,31 +1,26 @@
 //! Makes a backup: the snapshot first, then each volume, and last the summary that makes it visible.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use skiff_client::Target as Object;
-use skiff_host::disk::Disks;
-use skiff_proto::model::{PartialObjectMetadata, PersistentVolume, Pod};
-use skiff_proto::storage::FOLDER_MADE;
+use skiff_proto::model::PartialObjectMetadata;
 use skiff_proto::{Timestamp, resource};
 
-use super::draft::{Copied, Draft, SNAPSHOT_FILE};
+use super::copier::{Copier, Space};
+use super::draft::SNAPSHOT_FILE;
 use super::place::{MANIFESTS, SNAPSHOT, SUMMARY};
-use super::plan::{self, Data, Group, Index, Volume};
-use super::select::{self, Exclusion};
-use super::{BackupError, Cluster, Place, Progress, Summary};
+use super::plan::{Data, Index};
+use super::select::Exclusion;
+use super::{BackupError, Cluster, Place, Progress, Summary, Timeouts, skipped};
 use crate::snapshot::{self, SnapshotError, Taken};
 use crate::status::{self, Entry, Job, Kind};
 use crate::target::Target;
 
-/// Of a group of volumes whose pods are replaced, or that move, during the copy.
-const MAX_ATTEMPTS: usize = 3;
-/// The error of a kubelet.
-const POD_IS_BUSY: &str = "another backup is using the pod";
+/// Of a backup that runs out of space. Each further one leaves out another namespace.
+const MAX_ATTEMPTS: usize = 4;
 const MAX_RECORDED_WARNINGS: usize = 10;
 
 pub struct CreateRequest {
@@ -33,9 +28,10 @@ pub struct CreateRequest {
     pub source: snapshot::Source,
     /// This server's node name.
     pub node: String,
-    /// Skips the volumes that cannot be read, instead of failing.
+    /// Without it, a skipped volume is an error, and the other volumes are saved under another name.
     pub allow_incomplete: bool,
     pub exclude: Vec<Exclusion>,
+    pub timeouts: Timeouts,
     /// The server's schedule has started it, and records its failure.
     pub is_scheduled: bool,
 }
@@ -58,12 +54,7 @@ pub fn create(
         return Err(BackupError::Busy);
     }
     progress.observe(&place.target);
-    let result = run(&place.with_reserve(data_dir), &cluster, request, progress);
-    if result.as_ref().is_err_and(|error| error.io_kind() == Some(ErrorKind::StorageFull))
-        && let Err(error) = place.prune(progress)
-    {
-        progress.warn(&format!("the data of the unfinished backup stays: {error}"));
-    }
+    let result = run_within_space(place, &cluster, request, progress);
     let error = match &result {
         Err(BackupError::InvalidName(_) | BackupError::Exists(..)) => return result,
         // It does not count as a backup, so an earlier failure stays.
@@ -81,10 +72,37 @@ pub fn create(
     result
 }
 
+/// One namespace that fills the disk of the backups must not cost the others theirs.
+fn run_within_space(
+    place: &Place,
+    cluster: &Cluster,
+    request: &CreateRequest,
+    progress: &Progress,
+) -> Result<Summary, BackupError> {
+    let with_reserve = place.with_reserve(&request.source.data_dir);
+    let mut space = Space::default();
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let error = match run(&with_reserve, cluster, request, &mut space, progress) {
+            Err(error) if error.io_kind() == Some(ErrorKind::StorageFull) => error,
+            result => return result,
+        };
+        if let Err(not_pruned) = place.prune(progress) {
+            progress.warn(&format!("the data of the unfinished backup stays: {not_pruned}"));
+            return Err(error);
+        }
+        if attempts == MAX_ATTEMPTS || !space.leave_out_largest(&error) {
+            return Err(error);
+        }
+    }
+}
+
 fn run(
     place: &Place,
     cluster: &Cluster,
     request: &CreateRequest,
+    space: &mut Space,
     progress: &Progress,
 ) -> Result<Summary, BackupError> {
     let (data_dir, passphrase) = (&request.source.data_dir, place.passphrase.as_ref());
@@ -100,12 +118,30 @@ fn run(
     draft.add_file(SNAPSHOT_FILE, &mut progress.track(File::open(taken.path())?))?;
     progress.finish();
     let lacks_keys = !snapshot::missing_keys(taken.path(), snapshot, passphrase)?.is_empty();
-    let mut copier = Copier { draft, cluster, request, progress, warnings: Vec::new() };
+    let mut copier = Copier {
+        draft,
+        cluster,
+        request,
+        progress,
+        space,
+        warnings: Vec::new(),
+        skipped: Vec::new(),
+    };
     warnings.iter().for_each(|warning| copier.warn(warning.clone()));
     let volumes = copier.copy_volumes()?;
     let has_manifests = copier.copy_manifests(&data_dir.join(MANIFESTS))?;
 
-    let Copier { mut draft, mut warnings, .. } = copier;
+    let Copier { mut draft, mut warnings, skipped, .. } = copier;
+    skipped::record_events(cluster, &volumes, &skipped, progress);
+    let mut failure = None;
+    if let Some(first) = skipped.into_iter().next().filter(|_| !request.allow_incomplete) {
+        let labels = skipped::labels(first.volumes.iter().map(|number| &volumes[*number]));
+        if !volumes.iter().any(|volume| matches!(volume.data, Data::Archive { .. })) {
+            return Err(BackupError::Incomplete(labels, Box::new(first.error)));
+        }
+        draft.rename_as_incomplete();
+        failure = Some(BackupError::PartlySaved(labels, Box::new(first.error), draft.name.clone()));
+    }
     let system: Option<PartialObjectMetadata> =
         cluster.get(&Object::one(&resource::NAMESPACES, "", "kube-system"))?;
     let index = Index {
@@ -121,8 +157,8 @@ fn run(
     let (scheduled, count) = (request.is_scheduled, warnings.len());
     draft.summary = Summary { created, scheduled, warnings: count, lacks_keys, ..draft.summary };
     progress.begin("Finishing the backup".to_owned());
+    let name = format!("{}.{SNAPSHOT}", draft.name);
     let summary = draft.commit(&index, || {
-        let name = format!("{}.{SNAPSHOT}", request.name);
         let input = File::open(taken.path()).map_err(SnapshotError::from);
         if let Err(error) =
             input.and_then(|input| snapshot::copy(input, &place.target, &name, passphrase))
@@ -142,289 +178,5 @@ fn run(
             progress.warn(&format!("`skiff status` will not show this backup: {error}"));
         }
     }
-    Ok(summary)
-}
-
-struct Copier<'a> {
-    draft: Draft<'a>,
-    cluster: &'a Cluster,
-    request: &'a CreateRequest,
-    progress: &'a Progress,
-    /// They are stored with the backup.
-    warnings: Vec<String>,
-}
-
-/// By the position of the volume. `None` if no pod has used it.
-type Copies = BTreeMap<usize, Option<Copied>>;
-
-impl Copier<'_> {
-    fn warn(&mut self, warning: String) {
-        self.progress.warn(&warning);
-        self.warnings.push(warning);
-    }
-
-    fn copy_manifests(&mut self, dir: &Path) -> Result<bool, BackupError> {
-        Disks::of(&self.request.source.data_dir).check(dir)?;
-        let has_files = match dir.read_dir() {
-            Err(error) if error.kind() == ErrorKind::NotFound => false,
-            files => files.map_err(BackupError::file("list", dir))?.next().is_some(),
-        };
-        if has_files {
-            self.progress.begin("Manifests directory".to_owned());
-            let scan =
-                |sink: &mut dyn skiff_archive::Sink| skiff_archive::scan(dir, &|_| false, sink);
-            let copied = self.draft.copy((MANIFESTS, &Default::default()), self.progress, scan)?;
-            self.insert((MANIFESTS, "the manifests directory"), copied);
-        }
-        Ok(has_files)
-    }
-
-    fn insert(&mut self, (path, label): (&str, &str), copied: Copied) {
-        let changes = &copied.changes;
-        if changes.count > 0 {
-            self.warn(format!(
-                "{label} changed during the copy, which may be inconsistent or lack files: stop or freeze its pods \
-                 (see skiff.dev/backup-freeze). Changed: {}, such as {:?}",
-                changes.count, changes.examples
-            ));
-        }
-        self.draft.insert(path, copied);
-    }
-
-    fn copy_volumes(&mut self) -> Result<Vec<Volume>, BackupError> {
-        let (cluster, exclude) = (self.cluster, &self.request.exclude);
-        let all: Vec<PersistentVolume> = cluster.list(&resource::PERSISTENT_VOLUMES, "")?;
-        let claims = cluster.list(&resource::PERSISTENT_VOLUME_CLAIMS, "")?;
-        let pods = cluster.list(&resource::PODS, "")?;
-        select::warnings(&all, &claims, &pods, exclude)
-            .into_iter()
-            .for_each(|warning| self.warn(warning));
-        let mut volumes = plan::volumes(all, &claims);
-        for volume in
-            volumes.iter_mut().filter(|v| select::is_excluded(&v.volume, v.claim.as_ref(), exclude))
-        {
-            self.progress.report(&format!("Data of {}: excluded", volume.label()));
-            volume.data = Data::Excluded;
-        }
-        let mut remaining: BTreeSet<usize> =
-            (0..volumes.len()).filter(|n| volumes[*n].is_included()).collect();
-        while let Some(&next) = remaining.first() {
-            let group = self.copy_with_others(next, &mut volumes)?;
-            remaining.retain(|number| !group.contains(number));
-        }
-        Ok(volumes)
-    }
-
-    /// The group of a volume, and the pods to hold for it. Pods may be replaced at any time.
-    fn observe(
-        &self,
-        number: usize,
-        volumes: &[Volume],
-    ) -> Result<(BTreeSet<usize>, Vec<Pod>), BackupError> {
-        let pods = match &volumes[number].claim {
-            Some(claim) => self.cluster.list(&resource::PODS, &claim.metadata.namespace)?,
-            None => Vec::new(),
-        };
-        let group =
-            plan::groups(volumes, &pods).into_iter().find(|group| group.volumes.contains(&number));
-        let Group { volumes, pods: held } = group.unwrap_or_default();
-        Ok((volumes, held.into_iter().map(|pod| pods[pod].clone()).collect()))
-    }
-
-    /// Copies a volume and those that must be consistent with it. Returns the volumes that it has dealt with.
-    fn copy_with_others(
-        &mut self,
-        number: usize,
-        volumes: &mut [Volume],
-    ) -> Result<BTreeSet<usize>, BackupError> {
-        let uids = |pods: &[Pod]| Vec::from_iter(pods.iter().map(|pod| pod.metadata.uid.clone()));
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            let (group, pods) = self.observe(number, volumes)?;
-            let mut result = self.copy_group(&group, volumes, &pods);
-            let is_exact =
-                |copies: &Copies| copies.values().flatten().all(|copy| copy.changes.count == 0);
-            if !result.as_ref().is_ok_and(is_exact) {
-                match result {
-                    Err(_) if self.progress.interrupt.is_cancelled() => {
-                        return Err(BackupError::Interrupted);
-                    }
-                    Err(error) if error.is_of_place() => return Err(error),
-                    _ => {}
-                }
-                let has_moved = self.refresh(&group, volumes, result.is_err())?;
-                if !volumes[number].is_included() {
-                    return Ok([number].into());
-                }
-                let has_other_pods = uids(&self.observe(number, volumes)?.1) != uids(&pods);
-                if (has_moved || has_other_pods) && attempts < MAX_ATTEMPTS {
-                    continue;
-                }
-                result = result.and_then(|copies| match has_moved || has_other_pods {
-                    true => Err(BackupError::Unsettled),
-                    false => Ok(copies),
-                });
-            }
-            match result {
-                Ok(copies) => self.record(copies, volumes),
-                Err(error) => self.skip(&group, volumes, error)?,
-            }
-            return Ok(group);
-        }
-    }
-
-    /// Reads the volumes again. True if one was deleted, was restored or is on another node.
-    fn refresh(
-        &mut self,
-        group: &BTreeSet<usize>,
-        volumes: &mut [Volume],
-        has_failed: bool,
-    ) -> Result<bool, BackupError> {
-        let mut has_moved = false;
-        for number in group {
-            let volume = &mut volumes[*number];
-            let now = self.cluster.get(&Object::one(
-                &resource::PERSISTENT_VOLUMES,
-                "",
-                &volume.volume.metadata.name,
-            ))?;
-            let why = match now.filter(|now| plan::keeps_data(&volume.volume, now)) {
-                Some(now) if has_failed && plan::is_restoring(&now) => {
-                    "has no data until `skiff backup restore` has finished"
-                }
-                Some(now) => {
-                    has_moved |= plan::node_of(&now) != volume.node()
-                        || has_failed && plan::is_restoring(&volume.volume);
-                    volume.volume = now;
-                    continue;
-                }
-                None => "was deleted during the backup",
-            };
-            self.warn(format!("{} {why}, and is left out", volume.label()));
-            (volume.data, has_moved) = (Data::Absent, true);
-        }
-        Ok(has_moved)
-    }
-
-    fn record(&mut self, copies: Copies, volumes: &mut [Volume]) {
-        for (number, copied) in copies {
-            let (volume, Some(copied)) = (&mut volumes[number], copied) else { continue };
-            volume.data = Data::Archive { bytes: copied.bytes };
-            self.insert((&volume.path(), &volume.label()), copied);
-        }
-    }
-
-    fn skip(
-        &mut self,
-        group: &BTreeSet<usize>,
-        volumes: &mut [Volume],
-        error: BackupError,
-    ) -> Result<(), BackupError> {
-        let labels =
-            Vec::from_iter(group.iter().map(|number| volumes[*number].label())).join(" and ");
-        // The schedule retries a failure, but not a backup that has skipped volumes.
-        let is_busy = self.request.is_scheduled && error.to_string().contains(POD_IS_BUSY);
-        if is_busy {
-            return Err(error);
-        }
-        if !self.request.allow_incomplete {
-            return Err(BackupError::Incomplete(labels, Box::new(error)));
-        }
-        self.warn(format!("skipped {labels}: {error}"));
-        group
-            .iter()
-            .for_each(|number| volumes[*number].data = Data::Skipped { reason: error.to_string() });
-        Ok(())
-    }
-
-    fn copy_group(
-        &mut self,
-        group: &BTreeSet<usize>,
-        volumes: &[Volume],
-        pods: &[Pod],
-    ) -> Result<Copies, BackupError> {
-        let (cluster, progress) = (self.cluster, self.progress);
-        // Tells this attempt's holds and reflinked copies from those of an earlier one.
-        let id = skiff_kit::tls::random_text(12).map_err(std::io::Error::other)?;
-        // These take time, so they are read before any pod is frozen.
-        let known =
-            group.iter().map(|number| self.draft.known_files(&volumes[*number].path(), progress));
-        let known = known.collect::<Result<Vec<_>, _>>()?;
-        let mut holds = Vec::new();
-        for pod in pods {
-            progress
-                .begin(format!("Preparing pod {}/{}", pod.metadata.namespace, pod.metadata.name));
-            holds.push(cluster.hold(pod, &id)?);
-        }
-        let reflink = |number: &usize| cluster.reflink(&volumes[*number], &id);
-        let reflinked: Option<Vec<_>> =
-            if pods.is_empty() { None } else { group.iter().map(reflink).collect() };
-        let mut warnings = Vec::new();
-        let mut release = || {
-            holds
-                .drain(..)
-                .try_for_each(|hold| cluster.release(hold).map(|new| warnings.extend(new)))
-        };
-        if reflinked.is_some() {
-            release()?;
-        }
-        let mut copies = Copies::new();
-        for (number, known) in group.iter().zip(known) {
-            let copy_id = reflinked.as_ref().map(|_| id.as_str());
-            copies.insert(*number, self.copy_volume(&volumes[*number], &known, copy_id)?);
-        }
-        release()?;
-        warnings.into_iter().for_each(|warning| self.warn(warning));
-        Ok(copies)
-    }
-
-    fn copy_volume(
-        &mut self,
-        volume: &Volume,
-        known: &skiff_restic::KnownFiles,
-        copy_id: Option<&str>,
-    ) -> Result<Option<Copied>, BackupError> {
-        let (path, progress) = (volume.path(), self.progress);
-        progress.begin(format!("Data of {} on {}", volume.label(), volume.node()));
-        if let Some(dir) = self.own_directory(volume).filter(|_| copy_id.is_none()) {
-            let is_known = |version: &_| known.contains(version);
-            let copied = self
-                .draft
-                .copy((&path, known), progress, |sink| skiff_archive::scan(&dir, &is_known, sink));
-            return copied.map(Some);
-        }
-        let versions = known.versions().flat_map(|version| version.0).collect();
-        let input = match self.cluster.scan(volume, copy_id, versions)? {
-            Some(input) => input,
-            None => {
-                self.warn(format!(
-                    "the release of node {} cannot detect changes during the copy, and ignores Velero's hooks: upgrade it",
-                    volume.node()
-                ));
-                self.cluster
-                    .download(volume.node(), &format!("read={}", volume.volume.metadata.name))?
-            }
-        };
-        let Some(mut input) = input.unless_empty() else { return Ok(None) };
-        self.draft
-            .copy((&path, known), progress, |sink| skiff_archive::decode(&mut input, sink))
-            .map(Some)
-    }
-
-    /// Reading this server's own volumes directly saves two TLS connections.
-    fn own_directory(&self, volume: &Volume) -> Option<PathBuf> {
-        let (meta, data_dir) = (&volume.volume.metadata, &self.request.source.data_dir);
-        let name = volume.location().ok().filter(|location| location.node_path.is_none())?.name;
-        // The kubelet records which volume a directory was made for, and handles all other cases.
-        let owner = std::fs::read(data_dir.join("kubelet/folders").join(name)).ok()?;
-        let dir = data_dir.join("volumes").join(name);
-        let is_here =
-            volume.node() == self.request.node && meta.annotations.contains_key(FOLDER_MADE);
-        (is_here
-            && owner == meta.name.as_bytes()
-            && dir.is_dir()
-            && Disks::of(data_dir).check(&dir).is_ok())
-        .then_some(dir)
-    }
+    failure.map_or(Ok(summary), Err)
 }

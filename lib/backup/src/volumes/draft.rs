@@ -18,7 +18,7 @@ const SEARCHED_BACKUPS: usize = 3;
 
 pub struct Draft<'a> {
     place: &'a Place,
-    name: &'a str,
+    pub name: String,
     pub summary: Summary,
     repository: Repository,
     writer: Writer,
@@ -42,7 +42,7 @@ impl Place {
     /// `cluster` is the store's cluster ID. Only one command at a time has a draft with this name.
     pub(super) fn begin<'a>(
         &'a self,
-        name: &'a str,
+        name: &str,
         cluster: u64,
         progress: &Progress,
     ) -> Result<Draft<'a>, BackupError> {
@@ -82,7 +82,7 @@ impl Place {
         };
         Ok(Draft {
             place: self,
-            name,
+            name: name.to_owned(),
             summary,
             repository,
             writer,
@@ -126,13 +126,14 @@ impl Draft<'_> {
         &mut self,
         path: &str,
         progress: &Progress,
+        is_interrupted: &dyn Fn() -> bool,
     ) -> Result<KnownFiles, BackupError> {
         let mut load = || {
             for root in &self.earlier {
                 if let Some(Node { subtree: Some(tree), .. }) =
                     self.reader.find(*root, path.as_bytes())?
                 {
-                    return KnownFiles::load(&mut self.reader, tree);
+                    return KnownFiles::load(&mut self.reader, tree, is_interrupted);
                 }
             }
             Ok(KnownFiles::default())
@@ -163,6 +164,16 @@ impl Draft<'_> {
         let (node, changes, bytes) = importer.finish()?;
         progress.finish_with(bytes);
         Ok(Copied { node, bytes, changes })
+    }
+
+    /// The size of the data so far that the repository did not have.
+    pub fn new_bytes(&self) -> u64 {
+        self.writer.new_bytes
+    }
+
+    /// Gives the backup a name that no other has, and leaves the requested one free.
+    pub fn rename_as_incomplete(&mut self) {
+        self.name = format!("{:.170}_incomplete_{}", self.name, self.summary.id);
     }
 
     pub fn insert(&mut self, path: &str, copied: Copied) {
@@ -202,6 +213,7 @@ impl Draft<'_> {
         let entries = self.nodes.iter().map(|(path, node)| (path.as_str(), node)).collect();
         let tree = Self::directory(&mut self.writer, "", entries)?.subtree.unwrap_or_default();
         let Self { place, name, summary, repository, writer, locks, .. } = self;
+        let name = name.as_str();
         let added_bytes = writer.finish()?;
         let (paths, tags) = (vec!["/".to_owned()], vec!["skiff".to_owned(), name.to_owned()]);
         let snapshot = Snapshot {

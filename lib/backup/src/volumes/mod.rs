@@ -4,9 +4,12 @@
 
 mod claim;
 mod cluster;
+mod copier;
 mod create;
 mod draft;
+mod expire;
 mod host;
+mod limits;
 pub mod moves;
 mod objects;
 mod place;
@@ -16,6 +19,7 @@ mod prune;
 pub mod rename;
 mod retention;
 mod select;
+mod skipped;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -31,11 +35,12 @@ pub use self::claim::{Restore, RestoreOptions, restore_files};
 pub use self::cluster::Cluster;
 pub use self::create::{CreateRequest, create};
 pub use self::host::{HostRequest, restore_host};
+pub use self::limits::{DEFAULT_VOLUME_TIMEOUT, Timeouts};
 pub use self::objects::{Counts, ObjectsRequest};
 pub use self::place::{Listed, Listing, Place, Summary, backup_of};
 pub use self::progress::{Progress, format_bytes};
 pub use self::prune::Pruned;
-pub use self::retention::Retention;
+pub use self::retention::{Expiry, Retention};
 pub use self::select::Exclusion;
 pub use self::verify::verify;
 use crate::sealed::SealedError;
@@ -107,6 +112,16 @@ pub enum BackupError {
     Newer(String),
     #[error("back up {0}: {1}. To back up everything else, add --allow-incomplete")]
     Incomplete(String, Box<Self>),
+    #[error("back up {0}: {1}. The other volumes are saved in the incomplete backup {2}")]
+    PartlySaved(String, Box<Self>, String),
+    #[error(transparent)]
+    TimedOut(#[from] limits::TimedOut),
+    #[error("its namespace had the most new data when the backup ran out of space: {0}")]
+    NoRoom(String),
+    #[error(
+        "pod {0}: another backup is using the pod, or its post-hook still runs: try again later"
+    )]
+    PodBusy(String),
     #[error("restore {0}: {1}")]
     Restore(String, Box<Self>),
     #[error("verify {0}: {1}")]
@@ -182,8 +197,8 @@ impl BackupError {
     }
 
     /// False for a failure of a volume or of its pods, after which other volumes can still be copied.
-    fn is_of_place(&self) -> bool {
-        self.io_kind().is_some() || matches!(self, Self::Repository(_))
+    fn ends_backup(&self) -> bool {
+        self.io_kind().is_some() || matches!(self, Self::Repository(_) | Self::Api(_))
     }
 
     fn file(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {

@@ -84,6 +84,11 @@ impl Volume {
             .map(|claim| format!("{}/{}", claim.namespace, claim.name))
     }
 
+    /// Of the claim that has or had the volume. It is empty if there was none.
+    pub fn namespace(&self) -> &str {
+        self.volume.spec.claim_ref.as_ref().map_or("", |claim| &claim.namespace)
+    }
+
     pub fn label(&self) -> String {
         match self.claim_key().filter(|_| self.claim.is_some()) {
             Some(key) => format!("claim {key}"),

@@ -1,15 +1,18 @@
 //! Which scheduled backups are kept. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use skiff_proto::Timestamp;
 
 use super::Listed;
+use super::plan::Volume;
 
 const DAY_SECONDS: i64 = 86_400;
 /// 1 January 1970 was a Thursday.
 const DAYS_SINCE_MONDAY: i64 = 3;
+/// How many expired backups stay for the last copies of the skipped volumes of one namespace.
+const MAX_EXTRA_BACKUPS: usize = 3;
 
 /// Gives the backups of one period the same text.
 type Period<'a> = &'a dyn Fn(&Listed) -> String;
@@ -64,10 +67,77 @@ impl Retention {
     }
 }
 
+/// An undamaged backup, with the paths of the volumes that it has. `None` if it cannot be opened.
+pub type Contents<'a> = (&'a str, Option<BTreeSet<String>>);
+
+/// What becomes of the backups that no rule keeps.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Expiry {
+    pub deleted: Vec<String>,
+    /// They have the last copy of a volume that the newest backup has skipped.
+    pub kept: BTreeSet<String>,
+    /// The labels of the volumes whose last copy is deleted all the same.
+    pub lost: BTreeSet<String>,
+}
+
+impl Expiry {
+    /// `skipped` are the volumes that the newest backup lacks. `earlier` has the newest first.
+    pub(super) fn plan(expired: &[&str], skipped: &[&Volume], earlier: &[Contents<'_>]) -> Self {
+        let mut expiry = Self::default();
+        let mut wanted = skipped.to_vec();
+        let mut extra = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for (name, paths) in earlier {
+            let may_have =
+                |volume: &Volume| paths.as_ref().is_none_or(|p| p.contains(&volume.path()));
+            for &volume in wanted.iter().filter(|volume| expired.contains(name) && may_have(volume))
+            {
+                let names = extra.entry(volume.namespace()).or_default();
+                if names.len() < MAX_EXTRA_BACKUPS {
+                    names.insert(*name);
+                }
+                if names.contains(name) {
+                    expiry.kept.insert((*name).to_owned());
+                }
+            }
+            let is_deleted = expired.contains(name) && !expiry.kept.contains(*name);
+            if is_deleted {
+                let lost = wanted.iter().filter(|volume| may_have(volume));
+                expiry.lost.extend(lost.map(|volume| volume.label()));
+            }
+            wanted.retain(|volume| paths.is_none() || !may_have(volume));
+        }
+        let deleted = expired.iter().filter(|name| !expiry.kept.contains(**name));
+        expiry.deleted = deleted.map(|name| (*name).to_owned()).collect();
+        expiry
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::volumes::Summary;
+    use crate::volumes::plan::tests::volume;
+
+    #[test]
+    fn a_namespace_keeps_only_a_few_backups_for_its_last_copies() {
+        // Each backup is the last one with the claim of its name.
+        let names = ["e", "d", "c", "b", "a"];
+        let volumes = names.map(|name| volume(name, "n"));
+        let earlier = names.map(|name| (name, Some([format!("volumes/shop/{name}")].into())));
+        let expiry = Expiry::plan(&names[1..], &Vec::from_iter(&volumes), &earlier);
+        assert_eq!(Vec::from_iter(expiry.kept), ["b", "c", "d"]);
+        assert_eq!(expiry.deleted, ["a"]);
+        assert_eq!(Vec::from_iter(expiry.lost), ["claim shop/a"]);
+    }
+
+    #[test]
+    fn a_backup_that_cannot_be_opened_is_not_taken_for_a_copy() {
+        let has_data = || Some(["volumes/shop/data".to_owned()].into());
+        let earlier = [("c", None), ("b", has_data()), ("a", has_data())];
+        let expiry = Expiry::plan(&["c", "b", "a"], &[&volume("data", "n")], &earlier);
+        assert_eq!(expiry.deleted, ["a"]);
+        assert!(expiry.lost.is_empty());
+    }
 
     fn backup(time: &str) -> Listed {
         let summary = Summary {

@@ -3,6 +3,7 @@
 mod consistency;
 mod parts;
 mod release_check;
+mod tenants;
 
 use std::fs;
 use std::io::{BufRead, BufReader};

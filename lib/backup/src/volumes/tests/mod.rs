@@ -2,6 +2,7 @@
 
 mod interleaving;
 mod restic;
+mod tenants;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -98,7 +99,7 @@ fn save_directories(
     for (claim, dir) in claims {
         let saved = Volume { data: Data::Archive { bytes: 1 }, ..volume(claim, "server") };
         let (path, mut stream) = (saved.path(), Vec::new());
-        let known = draft.known_files(&path, &progress)?;
+        let known = draft.known_files(&path, &progress, &|| false)?;
         // As from another node.
         skiff_archive::encode(&mut stream, |sink| {
             skiff_archive::scan(
