@@ -190,7 +190,12 @@ impl Runtime for FakeRuntime {
             self.lock().state_failures = if reference.contains("unobservable") { 2 } else { 0 };
             std::future::pending::<()>().await;
         }
-        Err(RuntimeError::Pull { reference: reference.into(), why: "not found".into() })
+        let why = if reference.contains("too-large") {
+            "not enough disk space in /: 5000 bytes are needed and 10 are available"
+        } else {
+            "not found"
+        };
+        Err(RuntimeError::Pull { reference: reference.into(), why: why.into() })
     }
 
     async fn import(&self, _: &Path) -> Result<Vec<Image>, RuntimeError> {

@@ -147,3 +147,18 @@ async fn an_image_is_a_volume_for_as_long_as_its_pod() {
     eventually(|| node.runtime.calls().contains(&released) && !node.pod_dir(uid).exists()).await;
     assert!(node.runtime.layer.path().join("file").exists());
 }
+
+#[tokio::test]
+async fn the_error_of_a_pull_erases_nothing_from_the_trash() {
+    let mut node = Node::start().await;
+    node.stop_kubelet().await;
+    let data = node.config.volumes_dir.join(".trash/abcd1234/data");
+    std::fs::create_dir_all(&data).expect("a directory");
+    std::fs::write(data.join("file"), vec![1; 1 << 20]).expect("writes");
+    node.config.eviction.hard = Default::default();
+    node.config.eviction.image_dir = Some(node.config.volumes_dir.clone());
+    node.start_kubelet().await;
+    node.bind("web", json!({"containers": [{"name": "c", "image": "missing-too-large:1"}]}));
+    node.until_event("BackOff Back-off pulling image").await;
+    assert!(data.join("file").exists());
+}
