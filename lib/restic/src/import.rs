@@ -144,8 +144,9 @@ impl<'a> Importer<'a> {
         }
     }
 
-    fn count_hole(&mut self, bytes: u64) -> Result<(), ArchiveError> {
-        self.hole_bytes = self.hole_bytes.saturating_add(bytes);
+    fn count_holes(&mut self, holes: &[(u64, u64)]) -> Result<(), ArchiveError> {
+        let lengths = holes.iter().map(|(start, end)| end.saturating_sub(*start));
+        self.hole_bytes = lengths.fold(self.hole_bytes, u64::saturating_add);
         if self.hole_bytes > MAX_HOLE_BYTES { Err(ArchiveError::TooSparse) } else { Ok(()) }
     }
 
@@ -181,7 +182,7 @@ impl<'a> Importer<'a> {
         if length == 0 {
             return Ok(());
         }
-        self.count_hole(length)?;
+        self.count_holes(&[(start, end)])?;
         self.reserve(REFERENCE_BYTES)?;
         self.current()?.node.holes.push((start, end));
         for (bytes, min_length) in ZERO_BLOBS {
@@ -211,6 +212,7 @@ impl<'a> Importer<'a> {
             self.pending_bytes -= size_of_entry(first);
             self.linked.remove(&link_id);
         }
+        self.count_holes(&node.holes)?;
         node.name.0 = name.into();
         self.add_entry(node.serialized().map_err(ArchiveError::Output)?)
     }
@@ -236,9 +238,7 @@ impl Sink for Importer<'_> {
                 let known = self.known.0.get(version);
                 let known = known.ok_or(ArchiveError::Corrupt("a file has no contents"))?;
                 self.reserve((known.blobs.len() + known.holes.len()) * REFERENCE_BYTES)?;
-                for (start, end) in &known.holes {
-                    self.count_hole(end.saturating_sub(*start))?;
-                }
+                self.count_holes(&known.holes)?;
                 (node.content, node.holes) = (Some(known.blobs.to_vec()), known.holes.to_vec());
                 self.offset = known.size;
             }
