@@ -155,7 +155,6 @@ async fn the_error_of_a_pull_erases_nothing_from_the_trash() {
     let data = node.config.volumes_dir.join(".trash/abcd1234/data");
     std::fs::create_dir_all(&data).expect("a directory");
     std::fs::write(data.join("file"), vec![1; 1 << 20]).expect("writes");
-    node.config.eviction.hard = Default::default();
     node.config.eviction.image_dir = Some(node.config.volumes_dir.clone());
     node.start_kubelet().await;
     node.bind("web", json!({"containers": [{"name": "c", "image": "missing-too-large:1"}]}));
