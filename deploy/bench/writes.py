@@ -11,7 +11,7 @@ from .records import creates, run_with
 from .report import show
 
 EVENTS = "/api/v1/namespaces/default/events"
-EVENT: Object = {"apiVersion": "v1", "kind": "Event", "metadata": {"generateName": "web-5d8f9c7b4-x2x7q."}, "type": "Normal",
+EVENT: Object = {"apiVersion": "v1", "kind": "Event", "metadata": {"generateName": "web-5d8f9c7b4-x2x7q-"}, "type": "Normal",
                  "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": "default", "name": "web-5d8f9c7b4-x2x7q"},
                  "reason": "Pulled", "message": 'Container image "registry.example/web:1.2.3" already present on machine',
                  "source": {"component": "kubelet", "host": "node-1"}, "count": 1}
