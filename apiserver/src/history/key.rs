@@ -8,6 +8,8 @@ use std::time::Duration;
 use skiff_kit::fair;
 use skiff_proto::fnv;
 
+use super::share;
+
 /// Not below `/skiff/`, whose watchers react to every write.
 const PREFIX: &str = "/skiff-history/";
 /// What a key costs beside its value. It bounds the store's index, which is in memory.
@@ -21,7 +23,8 @@ pub struct Stream {
     pub namespace: String,
     /// Differs for a namespace that was created again. 0 for cluster-scoped objects.
     pub incarnation: u64,
-    pub source: u64,
+    /// See `share`.
+    pub source: String,
 }
 
 pub fn incarnation(namespace_uid: &str) -> u64 {
@@ -38,7 +41,7 @@ impl Stream {
     pub fn key(&self, now: Duration, nonce: u32, bytes: usize) -> String {
         let Self { namespace, incarnation, source } = self;
         let time = now.as_millis();
-        format!("{PREFIX}{namespace}/{incarnation:x}/{source:x}/{time:x}-{nonce:x}-{bytes:x}")
+        format!("{PREFIX}{namespace}/{incarnation:x}/{source}/{time:x}-{nonce:x}-{bytes:x}")
     }
 }
 
@@ -90,7 +93,7 @@ pub fn obsolete<'a>(
         source: key.source,
         bytes: key.bytes + KEY_BYTES,
     });
-    let excess = fair::excess(&Vec::from_iter(records), limits.max_bytes);
+    let excess = share::excess(&Vec::from_iter(records), limits.max_bytes);
     outdated.iter().chain(excess.into_iter().map(|at| &kept[at])).map(|(raw, _)| *raw).collect()
 }
 
@@ -100,7 +103,8 @@ mod tests {
 
     #[test]
     fn old_keys_those_of_former_namespaces_and_a_floods_own_are_obsolete() {
-        let key = |incarnation, source, seconds| {
+        let key = |incarnation, source: u8, seconds| {
+            let source = source.to_string();
             let stream = Stream { namespace: "my-shop".into(), incarnation, source };
             stream.key(Duration::from_secs(seconds), 7, KEY_BYTES)
         };

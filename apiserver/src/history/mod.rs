@@ -6,8 +6,9 @@
 mod diff;
 mod key;
 mod plan;
+mod queue;
+mod share;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +19,7 @@ use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
 use skiff_proto::model::Change;
 use skiff_proto::resource::NAMESPACES;
-use skiff_proto::{ObjectReference, Status, Timestamp, fnv};
+use skiff_proto::{ObjectReference, Status, Timestamp};
 use skiff_store::kv::{DeleteRequest, KeyRange, KvError, Op, PutRequest, RangeRequest, TxnRequest};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,6 +29,7 @@ use crate::storage::{ObjectRef, Storage, error};
 use key::{KEY_BYTES, Key, Limits, Stream};
 pub use plan::Author;
 use plan::Planned;
+use queue::Queue;
 
 const MAX_STORED_BYTES: usize = 4 << 20;
 /// The store is trimmed after this much was written, or with the first write after `TRIM_INTERVAL`.
@@ -35,35 +37,21 @@ const TRIM_BYTES: usize = MAX_STORED_BYTES / 16;
 const TRIM_INTERVAL: Duration = Duration::from_secs(3600);
 const WRITE_PAUSE: Duration = Duration::from_millis(250);
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
-const MAX_QUEUED_STREAM_BYTES: usize = 128 << 10;
-const MAX_QUEUED_BYTES: usize = 1 << 20;
-const MAX_QUEUED_STREAMS: usize = 4096;
-const MAX_QUEUED_EVENTS: usize = 16;
 /// etcd's default limits are 128 operations and 1.5 MiB.
 const OPS_PER_TRANSACTION: usize = 100;
 
 pub struct History {
     storage: Arc<Storage>,
     retention: Duration,
-    queue: Mutex<Queue>,
+    unstored: Mutex<Unstored>,
     queued: Notify,
 }
 
 #[derive(Default)]
-struct Queue {
-    batches: BTreeMap<Stream, Batch>,
-    bytes: usize,
+struct Unstored {
+    queue: Queue,
     /// The keys and values that are being stored.
     writing: Vec<(Bytes, Bytes)>,
-    /// The deletions that get an Event.
-    events: Vec<Change>,
-}
-
-#[derive(Default)]
-struct Batch {
-    lines: Vec<u8>,
-    /// Counts the changes that did not fit.
-    omitted: Option<Change>,
 }
 
 /// A record whose write has not committed yet.
@@ -72,29 +60,14 @@ pub struct Pending {
     incarnation: u64,
 }
 
-fn append(lines: &mut Vec<u8>, change: &Change) {
-    // Neither a Vec nor a model can fail.
-    if serde_json::to_writer(&mut *lines, change).is_ok() {
-        lines.push(b'\n');
-    }
-}
-
 fn since_1970() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
-}
-
-impl Batch {
-    fn value(&self) -> Bytes {
-        let mut lines = self.lines.clone();
-        self.omitted.iter().for_each(|omitted| append(&mut lines, omitted));
-        lines.into()
-    }
 }
 
 impl History {
     /// With a retention of zero, nothing is recorded.
     pub fn new(storage: Arc<Storage>, retention: Duration) -> Self {
-        Self { storage, retention, queue: Mutex::default(), queued: Notify::new() }
+        Self { storage, retention, unstored: Mutex::default(), queued: Notify::new() }
     }
 
     pub fn retention(&self) -> Duration {
@@ -131,35 +104,14 @@ impl History {
         };
         let Planned { mut change, source, needs_event } = planned;
         change.time = Some(Timestamp::micros(SystemTime::now()));
-        let stream = Stream {
-            namespace: change.namespace.clone(),
-            incarnation,
-            source: fnv::hash64(source),
-        };
-        let Queue { batches, bytes, events, .. } = &mut *self.queue.lock();
-        if batches.is_empty() {
+        let stream = Stream { namespace: change.namespace.clone(), incarnation, source };
+        let queue = &mut self.unstored.lock().queue;
+        if queue.is_empty() {
             self.queued.notify_one();
-        } else if batches.len() >= MAX_QUEUED_STREAMS && !batches.contains_key(&stream) {
-            return;
         }
-        let batch = batches.entry(stream).or_default();
-        let before = batch.lines.len();
-        if before < MAX_QUEUED_STREAM_BYTES && *bytes < MAX_QUEUED_BYTES {
-            append(&mut batch.lines, &change);
-            *bytes += batch.lines.len() - before;
-        } else {
-            let omitted = batch.omitted.get_or_insert_with(|| Change {
-                time: change.time,
-                user: change.user.clone(),
-                verb: Change::OMITTED.to_owned(),
-                resource: change.resource.clone(),
-                namespace: change.namespace.clone(),
-                ..Change::default()
-            });
-            omitted.omitted += 1;
-        }
-        if needs_event && events.len() < MAX_QUEUED_EVENTS {
-            events.push(change);
+        queue.add(stream, &change);
+        if needs_event {
+            queue.add_event(change);
         }
     }
 
@@ -169,11 +121,11 @@ impl History {
         self.storage.hub().cache(&self.storage.kind(&NAMESPACES)?).await?;
         // Before the store is read, so that a record that moves there meanwhile is not missed.
         let mut found = {
-            let queue = self.queue.lock();
-            let batches = queue.batches.iter();
-            let queued = batches.map(|(stream, batch)| (stream.key(Duration::ZERO, 0, 0), batch));
-            let queued = queued.map(|(key, batch)| (Bytes::from(key), batch.value()));
-            Vec::from_iter(queued.chain(queue.writing.iter().cloned()))
+            let unstored = self.unstored.lock();
+            let queued = unstored.queue.values();
+            let queued =
+                queued.map(|(stream, value)| (stream.key(Duration::ZERO, 0, 0).into(), value));
+            Vec::from_iter(queued.chain(unstored.writing.iter().cloned()))
         };
         let range = RangeRequest::new(KeyRange::Prefix(key::prefix(namespace).into()));
         let stored = self.storage.kv().range(range).await.map_err(error::status)?;
@@ -213,7 +165,7 @@ impl History {
                 }
                 sleep(backoff.next()).await;
             };
-            let events = std::mem::take(&mut self.queue.lock().events);
+            let events = self.unstored.lock().queue.take_events();
             for Change { api_version, kind, namespace, name, uid, user, verb, .. } in events {
                 let pod = ObjectReference {
                     api_version,
@@ -241,22 +193,20 @@ impl History {
     /// Stores what a failed call has left, or else the queue. Returns the size that counts.
     async fn write(&self) -> Result<usize, KvError> {
         let writing = {
-            let mut queue = self.queue.lock();
-            if queue.writing.is_empty() {
+            let Unstored { queue, writing } = &mut *self.unstored.lock();
+            if writing.is_empty() {
                 let now = since_1970();
-                let pairs =
-                    std::mem::take(&mut queue.batches).into_iter().map(|(stream, batch)| {
-                        let value = batch.value();
-                        (stream.key(now, rand::random(), value.len()).into(), value)
-                    });
-                (queue.writing, queue.bytes) = (pairs.collect(), 0);
+                writing.extend(queue.values().map(|(stream, value)| {
+                    (stream.key(now, rand::random(), value.len()).into(), value)
+                }));
+                queue.clear();
             }
-            queue.writing.clone()
+            writing.clone()
         };
         let bytes = writing.iter().map(|(_, value)| value.len() + KEY_BYTES).sum();
         let puts = writing.into_iter().map(|(key, value)| Op::Put(PutRequest::new(key, value)));
         self.commit(puts.collect()).await?;
-        self.queue.lock().writing = Vec::new();
+        self.unstored.lock().writing = Vec::new();
         Ok(bytes)
     }
 

@@ -5,6 +5,7 @@ use skiff_proto::model::{Change, EndedContainer, EndedPod, name_stem, workload};
 use skiff_proto::resource::{PODS, SECRETS};
 
 use super::diff::{MAX_VALUE_BYTES, diff, shorten, without_ignored};
+use super::share;
 use crate::authn::User;
 use crate::authn::impersonation::account;
 use crate::authz::rbac::bootstrap::controllers::is_controller;
@@ -108,8 +109,13 @@ pub fn plan(
         ..change
     };
     let is_pod_end = has_run && matches!(verb, Change::DELETE | Change::EVICT | Change::END);
+    let source = if is_pod_end && is_routine {
+        share::of_workload(name_stem(target.name))
+    } else {
+        share::of_user(&change.user)
+    };
     Some(Planned {
-        source: if is_pod_end { name_stem(target.name) } else { &change.user }.to_owned(),
+        source,
         needs_event: is_pod_end
             && is_deletion
             && !is_routine
