@@ -659,6 +659,29 @@ fn established_connections_go_on() {
     server.read_exact(&mut [0]).unwrap();
 }
 
+#[test]
+fn a_port_scan_takes_only_its_own_share_of_the_recorded_drops() {
+    let (lab, api) = (Lab::new(), FakeApi::new());
+    put(&api, &one_and_two());
+    put(&api, &[deny("shop/deny")]);
+    let _proxy = lab.start(&api, Mode::Nftables);
+    let (_policies, _gate, ready) = lab.enforce(&api);
+    ready.recv_timeout(Duration::from_secs(60)).unwrap();
+    let send = |from: &Space, port: u16| {
+        from.udp(&format!("10.42.0.5:{port}")).send(b"x").unwrap();
+    };
+    let count = |set: &str, port: &str| {
+        let listed = lab.node.run(&format!("nft list set ip skiff-policy {set}"));
+        listed.matches(&format!("10.42.0.5 . udp . {port}")).count()
+    };
+    (2000..2200).for_each(|port| send(&lab.two, port));
+    send(&lab.client, 3000);
+    eventually("the other sender's drop", || count("drops", "3000") == 1);
+    assert!((1..=96).contains(&count("drops", "2")));
+    // Without its lease, an entry is no longer refreshed for free.
+    assert_eq!(count("drop-leases", "2"), count("drops", "2"));
+}
+
 /// Between its network and its first container a pod waits: it is never open first and held later.
 #[test]
 fn a_pod_starts_once_its_policies_are_in_force() {

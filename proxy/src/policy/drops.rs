@@ -15,9 +15,12 @@ use crate::model::settings::Family;
 pub const DROPS: &str = "drops";
 /// How many new entries each source may still add, so that one pod cannot fill the set.
 pub const DROP_BUDGETS: &str = "drop-budgets";
+/// The entries that packets may refresh. Packets do not refresh this set, so an entry is charged to
+/// its source's budget again after each timeout, and a source cannot collect more and more.
+pub const DROP_LEASES: &str = "drop-leases";
 const MAX_AGE_SECONDS: u64 = 600;
 const MAX_ENTRIES: usize = 16384;
-/// With the timeout, a source has at most 56 entries that it does not keep refreshing.
+/// An entry lasts for at most two timeouts, so a source has at most 96.
 const BUDGET: &str = "limit rate 4/minute burst 16 packets";
 /// The latest entries of one source that are reported.
 const MAX_PER_SOURCE: usize = 16;
@@ -27,7 +30,11 @@ fn key(family: Family) -> String {
 }
 
 pub fn sets(family: Family) -> String {
-    let sets = [(DROPS, key(family)), (DROP_BUDGETS, format!("{} saddr", family.nft()))];
+    let sets = [
+        (DROPS, key(family)),
+        (DROP_LEASES, key(family)),
+        (DROP_BUDGETS, format!("{} saddr", family.nft())),
+    ];
     let set = |(name, key): (&str, String)| {
         format!(
             "\tset {name} {{\n\t\ttypeof {key}\n\t\tsize {MAX_ENTRIES}\n\t\tflags dynamic,timeout\n\t\ttimeout {MAX_AGE_SECONDS}s\n\t}}\n"
@@ -40,10 +47,11 @@ pub fn sets(family: Family) -> String {
 pub fn chain(family: Family) -> Chain {
     let (key, ip) = (key(family), family.nft());
     let update = format!("update @{DROPS} {{ {key} counter }}");
+    let charge = format!("update @{DROP_BUDGETS} {{ {ip} saddr {BUDGET} }}");
     let rules = vec![
         "meta l4proto != { tcp, udp, sctp } return".to_owned(),
-        format!("{key} @{DROPS} {update} return"),
-        format!("update @{DROP_BUDGETS} {{ {ip} saddr {BUDGET} }} {update}"),
+        format!("{key} @{DROP_LEASES} {update} return"),
+        format!("{charge} update @{DROP_LEASES} {{ {key} }} {update}"),
     ];
     Chain { name: RECORD_DROP.to_owned(), hook: None, rules }
 }

@@ -23,7 +23,7 @@ use crate::model::service_cidrs::UNUSED;
 use crate::model::settings::Family;
 use crate::model::tracer::{Fate, Node, Outcome, Packet};
 use crate::model::{Front, Protocol};
-use crate::policy::drops::{DROP_BUDGETS, DROPS};
+use crate::policy::drops::{DROP_BUDGETS, DROP_LEASES, DROPS};
 use crate::policy::rules::{INGRESS_PORTS, TABLE as POLICIES};
 
 /// Our tables of nftables as nft shows them, without their elements.
@@ -286,7 +286,7 @@ impl Elements {
         };
         for set in sets {
             match &**set {
-                DROPS | DROP_BUDGETS => {}
+                DROPS | DROP_LEASES | DROP_BUDGETS => {}
                 "itself" => drop(elements.find(set, [ends.concat()])?),
                 INGRESS_PORTS => drop(elements.find(set, front(None))?),
                 set if set.starts_with("ports-") || set.ends_with("-ips") => {
