@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response, header};
@@ -55,6 +55,9 @@ const MAX_SEND_BUFFER_BYTES: usize = 128 << 10;
 const DRAIN: Duration = Duration::from_secs(5);
 /// The same, on a connection whose client is believed no more.
 const LAST_REQUESTS: Duration = Duration::from_secs(30);
+/// The same, after the client's certificate has expired. kube-apiserver also lets watches continue,
+/// and by default ends each within this time.
+const EXPIRED_REQUESTS: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
@@ -128,9 +131,11 @@ enum Face {
     Rest(rest::RequestInfo),
 }
 
-/// The connection's client certificate failed verification, so each request needs a token.
+/// The connection's client certificate failed verification or has expired since, so each request
+/// needs a token.
 struct UntrustedCertificate {
     error: rustls::Error,
+    is_component: bool,
     close: CancellationToken,
 }
 
@@ -138,6 +143,10 @@ impl UntrustedCertificate {
     /// Closes the connection too, so that the client's next request can use a renewed certificate.
     fn reject(&self) -> Status {
         self.close.cancel();
+        if self.is_component {
+            // Not 401, on which an agent deletes its key.
+            return Status::unavailable("the client certificate has expired: connect again");
+        }
         let message = format!(
             "the client certificate is not accepted ({}). It may have expired, belong to another \
              cluster, or predate `skiff cert rotate-ca`: run `skiff kubeconfig` on a server to \
@@ -169,16 +178,23 @@ impl Server {
         connection: Arc<Connection>,
     ) -> Result<(), ConnectionError> {
         stream.set_nodelay(true)?;
+        let opened = SystemTime::now();
         let (stream, verified) = self.acceptor.accept(stream).await?;
         connection.hear();
-        let (chain, untrusted) = match verified {
+        let close = self.shutdown.child_token();
+        let (chain, failure) = match verified {
             Ok(chain) => (chain, None),
-            Err(error) => {
-                let close = self.shutdown.child_token();
-                (Vec::new(), Some(Arc::new(UntrustedCertificate { error, close })))
-            }
+            Err(error) => (Vec::new(), Some(error)),
         };
         let certificate = chain.first();
+        let expiry = tls::Expiry::of(&chain, opened);
+        let is_component = certificate.is_some_and(tls::is_component);
+        let has_failed = failure.is_some();
+        let untrusted = Arc::new(UntrustedCertificate {
+            error: failure.unwrap_or_else(|| rustls::CertificateError::Expired.into()),
+            is_component,
+            close: close.clone(),
+        });
         let peer = certificate.map(tls::peer).transpose()?;
         let shown = certificate.map(Shown::read).transpose()?.map(Arc::new);
         let certificate = authn::of_certificate(peer);
@@ -201,8 +217,7 @@ impl Server {
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(4 << 20)
             .max_send_buf_size(MAX_SEND_BUFFER_BYTES);
-        let Self { faces, shutdown, .. } = self;
-        let shutdown = untrusted.as_ref().map_or(shutdown, |untrusted| untrusted.close.clone());
+        let faces = self.faces;
         let (revoked, checked) = (faces.core.revoked().clone(), shown.clone());
         let revocation = async {
             match &shown {
@@ -221,14 +236,16 @@ impl Server {
         let stream = detector.inspect(stream);
         let service = service_fn(move |mut request: Request<Incoming>| {
             detector.mark(&mut request);
-            let (faces, certificate) = (faces.clone(), certificate.clone());
+            let faces = faces.clone();
+            let is_trusted = !has_failed && !expiry.has_passed();
+            let certificate = certificate.clone().filter(|_| is_trusted);
             request.extensions_mut().insert(connection.clone());
-            if let Some(untrusted) = &untrusted {
+            if !is_trusted {
                 request.extensions_mut().insert(untrusted.clone());
             }
             // Nodes are checked against its key, and an upgraded connection, which leaves this
             // function, watches for its revocation.
-            if let Some(shown) = &checked {
+            if let Some(shown) = checked.as_ref().filter(|_| is_trusted) {
                 request.extensions_mut().insert(shown.clone());
                 faces.core.requests().observe_certificate(shown.not_after);
             }
@@ -240,21 +257,36 @@ impl Server {
         let (stream, outlet) = cork(stream);
         let mut served =
             outlet.run(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
-        tokio::select! {
-            result = &mut served => return result,
-            // With all that is open: the next connection hears why.
-            () = revocation => return Err("the client certificate was revoked".into()),
-            () = lost => {
-                // What runs may end, and what is new comes with another certificate.
-                served.connection().graceful_shutdown();
-                return match tokio::time::timeout(LAST_REQUESTS, served).await {
-                    Ok(result) => result,
-                    Err(_) => Err("the client certificate's CA is no longer trusted".into()),
-                };
+        let closing = async {
+            // A component has renewed its certificate by then, and uses it on its next connection.
+            let renewal = if is_component { expiry.with_notice() } else { tls::Expiry::default() };
+            close.run_until_cancelled(renewal.passed()).await;
+        };
+        let overdue = async {
+            expiry.passed().await;
+            tokio::time::sleep(EXPIRED_REQUESTS).await;
+        };
+        tokio::pin!(revocation, lost, closing, overdue);
+        let mut is_closing = false;
+        loop {
+            tokio::select! {
+                result = &mut served => return result,
+                // With all that is open: the next connection hears why.
+                () = &mut revocation => return Err("the client certificate was revoked".into()),
+                () = &mut overdue => return Err("the client certificate has expired".into()),
+                () = &mut lost => break,
+                () = &mut closing, if !is_closing => {
+                    served.connection().graceful_shutdown();
+                    is_closing = true;
+                }
             }
-            () = shutdown.cancelled() => served.connection().graceful_shutdown(),
         }
-        served.await
+        // What runs may end, and what is new comes with another certificate.
+        served.connection().graceful_shutdown();
+        match tokio::time::timeout(LAST_REQUESTS, served).await {
+            Ok(result) => result,
+            Err(_) => Err("the client certificate's CA is no longer trusted".into()),
+        }
     }
 }
 

@@ -46,11 +46,15 @@ async fn serve() -> Served {
 
 impl Served {
     async fn client(&self, common_name: &str) -> NodeClient<Channel> {
+        self.client_for(common_name, Duration::from_secs(3600)).await
+    }
+
+    async fn client_for(&self, common_name: &str, lifetime: Duration) -> NodeClient<Channel> {
         // The group counts for nothing: a signing request may name any.
         let organization = Some("skiff-apiserver".into());
         let request =
             Request { common_name: common_name.into(), organization, ..Default::default() };
-        let identity = self.ca.issue(&request, Duration::from_secs(3600)).expect("a certificate");
+        let identity = self.ca.issue(&request, lifetime).expect("a certificate");
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&self.ca.cert_pem))
             .identity(Identity::from_pem(&identity.cert_pem, &identity.key_pem));
@@ -224,4 +228,38 @@ async fn a_client_has_90_seconds_for_its_handshake() {
     // Without a short timer, the clock would skip ahead while the socket is closing.
     while tokio::time::timeout(Duration::from_secs(1), slow.peek(&mut [0])).await.is_err() {}
     assert!(begun.elapsed() >= Duration::from_secs(90), "{:?}", begun.elapsed());
+}
+
+#[tokio::test]
+async fn an_open_connection_is_of_no_use_after_its_certificate_has_expired() {
+    let served = serve().await;
+    let path = served.node.runtime.configs("c")[0].log_path.clone();
+    std::fs::write(&path, line(0)).expect("writes");
+    let lifetime = Duration::from_secs(6);
+    let mut server = served.client_for("skiff-apiserver", lifetime).await;
+    let request = Request { common_name: "ann".into(), ..Default::default() };
+    let ann = served.ca.issue(&request, lifetime).expect("a certificate");
+    let tls = skiff_kit::tls::client_config(&served.ca.cert_pem, Some(&ann)).expect("TLS");
+    let stream = tokio::net::TcpStream::connect(served.address.trim_start_matches("https://"));
+    let name = "127.0.0.1".try_into().expect("a name");
+    let stream = tokio_rustls::TlsConnector::from(std::sync::Arc::new(tls))
+        .connect(name, stream.await.expect("connects"));
+    let stream = stream.await.expect("a handshake");
+    let mut user = skiff_kit::http::connect(stream).await.expect("HTTP");
+    // Only an authenticated client learns that the method is wrong.
+    let mut post = async || {
+        let request = http::Request::post("/pods").body(http_body_util::Empty::new());
+        user.ready().await.expect("an open connection");
+        let response = user.send_request(request.expect("a request")).await.expect("a response");
+        let status = response.status().as_u16();
+        http_body_util::BodyExt::collect(response.into_body()).await.expect("a body");
+        status
+    };
+    server.logs(served.logs(LogOptions::default())).await.expect("logs");
+    assert_eq!(post().await, 405);
+
+    let last_second = skiff_kit::pki::expires_at(&ann.cert_pem).expect("an end");
+    skiff_kit::clock::until(last_second + Duration::from_secs(1)).await;
+    assert_eq!(post().await, 401);
+    server.logs(served.logs(LogOptions::default())).await.expect_err("it has expired");
 }

@@ -26,9 +26,11 @@ pub mod command;
 pub mod config;
 pub mod engine;
 pub mod etcd;
+mod expiring;
 pub mod flags;
 #[cfg(test)]
 mod fuzz;
+mod identity_files;
 pub mod kv;
 pub mod mvcc;
 mod ports;
@@ -45,6 +47,7 @@ mod witness_certificate;
 
 pub use crate::mvcc::alarm::{AlarmChange, RaisedAlarm};
 pub use config::{AutoCompaction, Config, ConfigError, EngineKind, InitialMember, InitialState};
+pub use identity_files::IdentityFiles;
 pub use ports::Ports;
 pub use raft::network::PeerTls;
 pub use raft::network::receiver::Receiver;

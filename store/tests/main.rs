@@ -19,6 +19,7 @@ mod etcd_frames;
 mod etcd_maintenance;
 mod etcd_support;
 mod etcd_version;
+mod expiry;
 mod kill;
 mod limits;
 mod log;

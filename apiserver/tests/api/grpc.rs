@@ -16,7 +16,7 @@ use crate::support::{Server, config_map, next, one, pod};
 
 pub struct TlsServer {
     pub server: Server,
-    ca: Ca,
+    pub ca: Ca,
     pub url: String,
     shutdown: CancellationToken,
     running: tokio::task::JoinHandle<()>,

@@ -22,6 +22,7 @@ mod deletes;
 mod devices;
 mod events;
 mod evictions;
+mod expiry;
 mod fencing;
 mod flow_control;
 mod full_disk;

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
@@ -14,6 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use skiff_apiserver::join::Servers as _;
 use skiff_kit::accept;
+use skiff_kit::tls::Expiry;
 use skiff_proto::Status;
 use skiff_proto::grpc::join::{ServersRequest, ServersResponse};
 use tokio::net::{TcpListener, TcpStream};
@@ -53,10 +54,12 @@ impl WaitingApi {
 }
 
 async fn serve_connection(acceptor: TlsAcceptor, stream: TcpStream, members: Arc<Members>) {
+    let opened = SystemTime::now();
     let Ok(stream) = acceptor.accept(stream).await else { return };
-    let is_authenticated = stream.get_ref().1.peer_certificates().is_some();
+    let expiry = stream.get_ref().1.peer_certificates().map(|chain| Expiry::of(chain, opened));
     let service = hyper::service::service_fn(move |request| {
         let members = members.clone();
+        let is_authenticated = expiry.is_some_and(|expiry| !expiry.has_passed());
         async move { Ok::<_, Infallible>(respond(request, is_authenticated, members).await) }
     });
     let server = auto::Builder::new(TokioExecutor::new());

@@ -63,6 +63,11 @@ impl Client {
     pub fn is_secure(&self) -> bool {
         self.scheme == "https"
     }
+
+    /// True if its certificate has expired.
+    pub fn has_expired_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|session| session.expiry.has_passed())
+    }
 }
 
 /// Addresses, numbers and expanded templates are always valid header values.

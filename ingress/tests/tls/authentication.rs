@@ -15,6 +15,7 @@ use skiff_proto::resource;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use super::edge::*;
 use crate::fixture::*;
@@ -299,6 +300,13 @@ async fn a_service_on_the_same_host_authenticates_and_signs_in() {
     edge.stop().await;
 }
 
+async fn connect_as(edge: &Edge, client: Option<&Identity>, name: &str) -> TlsStream<TcpStream> {
+    let config = skiff_kit::tls::client_config(&edge.cluster_ca_pem, client).expect("a client");
+    let stream = TcpStream::connect(edge.https).await.expect("connects");
+    let name = name.to_owned().try_into().expect("a name");
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("speaks TLS")
+}
+
 /// Connects to the server name `name`, and requests `host` and `path`.
 async fn get_as(
     edge: &Edge,
@@ -306,11 +314,7 @@ async fn get_as(
     name: &str,
     (host, path): (&str, &str),
 ) -> Answer {
-    let config = skiff_kit::tls::client_config(&edge.cluster_ca_pem, client).expect("a client");
-    let stream = TcpStream::connect(edge.https).await.expect("connects");
-    let name = name.to_owned().try_into().expect("a name");
-    let mut stream =
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("speaks TLS");
+    let mut stream = connect_as(edge, client, name).await;
     let forged = "ssl-client-verify: SUCCESS\r\nssl-client-subject-dn: CN=root";
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{forged}\r\nConnection: close\r\n\r\n");
@@ -396,5 +400,29 @@ async fn client_certificates_are_verified_for_the_requested_host() {
     // Only hosts with requests that fall through to that rule are asked for a certificate.
     assert_eq!(get_as(&edge, Some(&ann), "part.test", ("part.test", "/")).await.status, 200);
     assert_eq!(get_as(&edge, Some(&ann), "open.test", ("x.test", "/")).await.status, 421);
+    edge.stop().await;
+}
+
+#[tokio::test]
+async fn a_certificate_that_expires_is_rejected_on_its_open_connection() {
+    let (edge, pod) = (Edge::start().await, Upstream::echo().await);
+    secret(&edge, "ca", &[("ca.crt", &edge.public.cert_pem)]);
+    serve(&edge, "on", ("on.test", "/"), &[&pod], &[("auth-tls-secret", "default/ca")]).await;
+    until("the rule", async || edge.get(false, "on.test", "/", "").await.status == 400).await;
+    let ann = edge.issue("ann", Duration::from_secs(6));
+    let stream = connect_as(&edge, Some(&ann), "on.test").await;
+    let mut connection = skiff_kit::http::connect(stream).await.expect("HTTP");
+    let mut get = async || {
+        let request = http::Request::get("/").header("host", "on.test").body(Full::default());
+        connection.ready().await.expect("an open connection");
+        let response = connection.send_request(request.expect("a request")).await;
+        let (head, body) = response.expect("a response").into_parts();
+        http_body_util::BodyExt::collect(body).await.expect("a body");
+        (head.status.as_u16(), head.headers.get("connection").is_some_and(|it| it == "close"))
+    };
+    assert_eq!(get().await, (200, false));
+    let last_second = skiff_kit::pki::expires_at(&ann.cert_pem).expect("an end");
+    skiff_kit::clock::until(last_second + Duration::from_secs(1)).await;
+    assert_eq!(get().await, (400, true));
     edge.stop().await;
 }

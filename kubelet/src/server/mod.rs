@@ -7,7 +7,7 @@ use std::error::Error;
 use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -21,7 +21,7 @@ use hyper_util::server::conn::auto;
 use skiff_client::Api;
 use skiff_client::tunnel::Link;
 use skiff_kit::connections::{Connection, Connections, Limits};
-use skiff_kit::tls::Acceptor;
+use skiff_kit::tls::{Acceptor, Expiry};
 use skiff_proto::grpc::node::node_server;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -74,7 +74,7 @@ const MAX_STREAMS: u32 = 16;
 const MAX_BUFFER_BYTES: u32 = 64 << 10;
 /// Responses that are being produced or sent. One can take a few megabytes.
 const MAX_RESPONSES: usize = 32;
-/// A new handshake checks the client's certificate for expiry and against the current CAs.
+/// A new handshake checks the client's certificate against the current CAs.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(600);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -164,12 +164,15 @@ impl Server {
         link: Link,
         connection: Connection,
     ) -> Result<(), ConnectionError> {
+        let opened = SystemTime::now();
         let (stream, chain) = tokio::select! {
             accepted = self.acceptor.accept(link) => accepted?,
             why = connection.outstayed() => return Err(why.into()),
         };
         // A client with an untrusted certificate needs a token, like one without a certificate.
-        let certificate = chain.unwrap_or_default().first().and_then(ClientCertificate::read);
+        let chain = chain.unwrap_or_default();
+        let expiry = Expiry::of(&chain, opened);
+        let certificate = chain.first().and_then(ClientCertificate::read);
         // Only the common name counts: a signing request can choose its organizations.
         let allowed = &self.pages.config.allowed_clients;
         let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -191,19 +194,30 @@ impl Server {
         };
         let (server, client) = (self.clone(), Arc::new(client));
         let caller = client.clone();
-        let service = hyper::service::service_fn(move |request| server.route(&caller, request));
+        let close = self.shutdown.child_token();
+        let closer = close.clone();
+        let service = hyper::service::service_fn(move |request| {
+            let has_expired = expiry.has_passed();
+            if has_expired {
+                // The client's next request can then use a renewed certificate.
+                closer.cancel();
+            }
+            server.route(&caller, has_expired, request)
+        });
         let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
         let Client::Other { connection, .. } = &*client else {
             tokio::select! {
                 result = &mut served => return result,
-                () = self.shutdown.cancelled() => served.as_mut().graceful_shutdown(),
+                () = close.cancelled() => {}
+                () = expiry.with_notice().passed() => {}
             }
+            served.as_mut().graceful_shutdown();
             return served.await;
         };
         tokio::select! {
             result = &mut served => return result,
             why = connection.outstayed() => return Err(why.into()),
-            () = self.shutdown.cancelled() => {}
+            () = close.cancelled() => {}
             () = tokio::time::sleep(MAX_CONNECTION_AGE) => {}
         }
         served.as_mut().graceful_shutdown();
@@ -213,8 +227,13 @@ impl Server {
     fn route(
         self: &Arc<Self>,
         client: &Arc<Client>,
+        has_expired: bool,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        if has_expired && matches!(**client, Client::ApiServer) {
+            let why = "the client certificate has expired: connect again";
+            return std::future::ready(Ok(failure(StatusCode::SERVICE_UNAVAILABLE, why))).boxed();
+        }
         if request.uri().path().split('/').nth(1) == Some(node_server::SERVICE_NAME) {
             if matches!(**client, Client::ApiServer) {
                 return self.grpc.clone().oneshot(request.map(Body::new)).boxed();
@@ -236,20 +255,21 @@ impl Server {
         }
         let (server, client, (head, _)) = (self.clone(), client.clone(), request.into_parts());
         Box::pin(async move {
-            let page = server.page(&client, &head).await;
+            let page = server.page(&client, has_expired, &head).await;
             // hyper omits the body only for HTTP/1.
             Ok(if head.method == http::Method::HEAD { page.map(|_| Body::empty()) } else { page })
         })
     }
 
-    async fn page(&self, client: &Client, head: &Parts) -> Response<Body> {
+    async fn page(&self, client: &Client, has_expired: bool, head: &Parts) -> Response<Body> {
         let Client::Other { connection, certificate } = client else {
             return match images::exported_name(head) {
                 Some(name) => images::export(&*self.runtime, &name).await,
                 None => self.pages.answer(head).await,
             };
         };
-        if let Err(error) = self.authorizer.authorize(certificate.as_ref(), head).await {
+        let certificate = certificate.as_ref().filter(|_| !has_expired);
+        if let Err(error) = self.authorizer.authorize(certificate, head).await {
             if let AuthError::Review(status) = &error {
                 tracing::debug!("node server: access review failed: {status}");
             }

@@ -3,6 +3,7 @@
 mod acceptor;
 mod algorithms;
 pub mod bundle;
+mod expiry;
 pub mod live;
 pub mod trust;
 pub mod unverified;
@@ -19,8 +20,9 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-pub use self::acceptor::{Acceptor, VerifiedChain};
+pub use self::acceptor::{Acceptor, VerifiedChain, is_component};
 pub use self::algorithms::{provider, readable};
+pub use self::expiry::Expiry;
 pub use self::live::Live;
 pub use self::trust::Trust;
 pub use self::version1::as_version_3;

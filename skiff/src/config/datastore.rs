@@ -78,7 +78,10 @@ impl Datastore {
             Some(path) => Some(Tls { ca_pem: read("cafile", path)?, identity }),
             None => None,
         };
-        Ok(Options { endpoints: self.endpoints.clone(), tls, ..Default::default() })
+        let files = self.identity.clone();
+        let identity_files =
+            files.map(|(certificate, key)| skiff_store::IdentityFiles { certificate, key });
+        Ok(Options { endpoints: self.endpoints.clone(), tls, identity_files, ..Default::default() })
     }
 }
 

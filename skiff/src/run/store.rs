@@ -1,13 +1,14 @@
 //! `skiff store`: the store alone, as its own process, with etcd's flag names.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use skiff_cluster::port::bind;
 use skiff_kit::pki::Identity;
-use skiff_kit::tls::{ClientAuth, server_config};
-use skiff_store::Store;
+use skiff_kit::tls::{ClientAuth, Live, Trust, live_server_config};
 use skiff_store::flags::{Settings, StoreArgs, Tls};
 use skiff_store::kv::{KeyRange, Kv, RangeRequest};
+use skiff_store::{IdentityFiles, Store};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +26,10 @@ pub async fn run(args: StoreArgs, ports: skiff_store::Ports) -> anyhow::Result<(
         return witness::run(&args).await;
     }
     let Settings { config, clients, peers, metrics, client_tls } = args.settings()?;
-    let client_tls = client_tls.as_ref().map(rustls_config).transpose()?;
+    let client_tls = client_tls.as_ref().map(|tls| rustls_config(tls, &args)).transpose()?;
+    if let Some(tls) = &config.peer_tls {
+        follow_files(&args.peer_cert_file, &args.peer_key_file, &tls.identity);
+    }
     let mut client_listeners = Vec::new();
     for listen in clients {
         let listener = bind(listen.address, "--listen-client-urls").await?;
@@ -102,7 +106,15 @@ async fn all(serving: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn rustls_config(tls: &Tls) -> anyhow::Result<Arc<rustls::ServerConfig>> {
+fn rustls_config(tls: &Tls, args: &StoreArgs) -> anyhow::Result<Arc<rustls::ServerConfig>> {
     let identity = Identity { cert_pem: tls.cert_pem.clone(), key_pem: tls.key_pem.clone() };
-    Ok(Arc::new(server_config(&identity, &tls.ca_pem, ClientAuth::Required)?))
+    let identity = Live::new(&identity)?;
+    follow_files(&args.cert_file, &args.key_file, &identity);
+    Ok(Arc::new(live_server_config(identity, Trust::new(&tls.ca_pem)?, ClientAuth::Required)?))
+}
+
+fn follow_files(certificate: &Option<PathBuf>, key: &Option<PathBuf>, identity: &Arc<Live>) {
+    if let Some((certificate, key)) = certificate.clone().zip(key.clone()) {
+        skiff_kit::spawn(IdentityFiles { certificate, key }.follow(identity.clone()));
+    }
 }

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
 use hyper::service::service_fn;
@@ -21,6 +21,7 @@ use super::authority::Mended;
 use super::calls::{Beginner, WithCalls};
 use super::services::Services;
 use crate::WitnessCertificate;
+use crate::expiring::Expiring;
 use crate::store::Store;
 
 /// Open connections; each costs some 50 KiB with TLS and HTTP/2 buffers. Who comes later waits.
@@ -130,6 +131,7 @@ impl Server {
         // An answer is a single small write, which must not wait for more.
         stream.set_nodelay(true)?;
         let Some(acceptor) = self.acceptor.clone() else { return self.http(stream).await };
+        let opened = SystemTime::now();
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream));
         let stream = tokio::select! {
             stream = handshake => stream.map_err(|_| "the TLS handshake timed out")??,
@@ -140,7 +142,7 @@ impl Server {
             tracing::warn!(witness = witness.name, "rejected a witness on the etcd client port");
             return Ok(());
         }
-        self.http(stream).await
+        self.http(Expiring::new(stream, opened)).await
     }
 
     async fn http<S>(self, stream: S) -> Result<(), ConnectionError>

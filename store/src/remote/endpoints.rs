@@ -121,7 +121,7 @@ pub enum Read {
 
 pub struct Endpoints {
     list: Vec<(Arc<str>, Endpoint)>,
-    flags: Flags,
+    options: Options,
     state: Mutex<State>,
 }
 
@@ -151,7 +151,7 @@ impl Endpoints {
         Ok(Self {
             list: list.collect::<Result<_, _>>()?,
             state: Mutex::new(state),
-            flags: options.flags,
+            options: options.clone(),
         })
     }
 
@@ -170,7 +170,8 @@ impl Endpoints {
         for attempt in 0..self.list.len() {
             let at = (state.next + attempt) % self.list.len();
             let (url, endpoint) = &self.list[at];
-            match endpoint.connect().await {
+            let renewed = self.with_current_identity(url);
+            match renewed.as_ref().unwrap_or(endpoint).connect().await {
                 Ok(channel) => {
                     if state.serial > 0 {
                         tracing::info!(endpoint = %url, "connected to the datastore again");
@@ -189,6 +190,14 @@ impl Endpoints {
         let error = self.unreachable(&faults.join("; "));
         state.pause = Some((Instant::now() + state.backoff.next(), error.clone()));
         Err(error)
+    }
+
+    /// The endpoint with the certificate that the files have now, if they can be used.
+    fn with_current_identity(&self, url: &str) -> Option<Endpoint> {
+        let identity = self.options.identity_files.as_ref()?.read().ok()?;
+        let mut options = self.options.clone();
+        options.tls.as_mut()?.identity = Some((identity.cert_pem, identity.key_pem));
+        endpoint(url, &options).ok().map(|(_, endpoint)| endpoint)
     }
 
     /// Takes a connection out of use; the next call goes to the next endpoint.
@@ -216,7 +225,7 @@ impl Endpoints {
                 return Err(error);
             }
         }
-        let flag = self.flags.endpoint;
+        let flag = self.options.flags.endpoint;
         let fault = |error: KvError| ConnectError::AllFailed {
             flag,
             faults: vec![Fault { text: error.to_string(), may_pass: false }],
@@ -255,7 +264,8 @@ impl Endpoints {
         let deadline = Instant::now() + limit;
         let mut faults = Vec::new();
         for (at, (url, endpoint)) in self.list.iter().enumerate() {
-            match tokio::time::timeout_at(deadline, ask(endpoint, read, &self.flags)).await {
+            match tokio::time::timeout_at(deadline, ask(endpoint, read, &self.options.flags)).await
+            {
                 Ok(Ok(())) => {
                     self.state.lock().await.next = at;
                     return Ok(());
@@ -269,7 +279,7 @@ impl Endpoints {
                 }
             }
         }
-        Err(ConnectError::AllFailed { flag: self.flags.endpoint, faults })
+        Err(ConnectError::AllFailed { flag: self.options.flags.endpoint, faults })
     }
 }
 

@@ -46,6 +46,8 @@ pub struct Options {
     pub endpoints: Vec<String>,
     /// Needed for `https`.
     pub tls: Option<Tls>,
+    /// Where the identity in `tls` came from. Each new connection reads the files again.
+    pub identity_files: Option<crate::IdentityFiles>,
     /// 0: as many as the default.
     pub watch_queue_messages: usize,
     /// What errors call the settings.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rustls::server::{Accepted, Acceptor, ResolvesServerCert};
 use rustls::sign::SingleCertAndKey;
@@ -93,9 +94,10 @@ pub async fn handshake(
         }
     };
     drop(bytes);
+    let opened = SystemTime::now();
     let stream = Box::new(StartHandshake::from_parts(accepted, stream).into_stream(config).await?);
     let chain = || stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-    let session = TlsSession::new(name, client_auth.then(chain));
+    let session = TlsSession::new(name, client_auth.then(chain), opened);
     Ok(match route {
         Some(route) => Connection::Terminated(stream, route),
         None => Connection::Http(stream, session),

@@ -66,6 +66,7 @@ pub async fn serve(
                 let (mut response, mut record) =
                     proxy.serve(downstream, request.as_mut().map_err(|why| &*why)).await;
                 response.closes |= !keeps_alive || connection.is_reading() || drain.is_started();
+                response.closes |= client.has_expired_certificate();
                 let mut writer = connection.start_response(&mut response, &method, version);
                 response.send_body(&mut writer, &mut record.sent_bytes).await.ok()?;
                 response.finish_upload().await;

@@ -114,6 +114,10 @@ impl Session {
                     if self.opening.take().is_some() {
                         self.first_request.notify_one();
                     }
+                    // The client's next request can then use a renewed certificate.
+                    if self.client.has_expired_certificate() {
+                        connection.graceful_shutdown();
+                    }
                     // Boxed, because spawning moves the future several times.
                     tokio::task::spawn_local(Box::pin(async move {
                         session.serve_stream(request, responder).await;

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +14,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use skiff_kit::tls::verifier::{self, Chain};
-use skiff_kit::tls::{as_version_3, readable};
+use skiff_kit::tls::{Expiry, as_version_3, readable};
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::x509::X509Name;
 
@@ -66,12 +67,20 @@ pub struct TlsSession {
     pub name: String,
     /// The client's certificates. `None` if none were requested.
     chain: Option<Vec<CertificateDer<'static>>>,
+    /// From then on, each request is verified again, and is the connection's last.
+    pub expiry: Expiry,
     last_verdict: Mutex<Option<(Arc<ClientAuth>, Verdict)>>,
 }
 
 impl TlsSession {
-    pub fn new(name: String, chain: Option<Vec<CertificateDer<'static>>>) -> Self {
-        Self { name, chain, last_verdict: Mutex::default() }
+    /// `opened` is a time before the handshake.
+    pub fn new(
+        name: String,
+        chain: Option<Vec<CertificateDer<'static>>>,
+        opened: SystemTime,
+    ) -> Self {
+        let expiry = Expiry::of(chain.as_deref().unwrap_or_default(), opened);
+        Self { name, chain, expiry, last_verdict: Mutex::default() }
     }
 }
 
@@ -101,6 +110,9 @@ impl ClientAuth {
     pub fn check(self: &Arc<Self>, session: Option<&TlsSession>) -> Verdict {
         let Some(session) = session else { return self.judge(&[]) };
         let chain = session.chain.as_ref().ok_or(Rejection::NotRequested)?;
+        if session.expiry.has_passed() {
+            return self.judge(chain);
+        }
         let mut last = session.last_verdict.lock();
         match &*last {
             Some((auth, verdict)) if Arc::ptr_eq(auth, self) => verdict.clone(),

@@ -60,7 +60,7 @@ impl Acceptor {
 
 /// A component's untrusted certificate must fail the handshake, and not its requests: an agent
 /// takes a 401 to mean that its node was deleted, and erases its key.
-fn is_component(certificate: &CertificateDer<'_>) -> bool {
+pub fn is_component(certificate: &CertificateDer<'_>) -> bool {
     let name = peer(certificate).unwrap_or_default().common_name;
     name.starts_with("system:") || name.starts_with("skiff-")
 }

@@ -83,17 +83,7 @@ impl Trust {
         let believed = |known: &Arc<Authorities>| {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let now = UnixTime::since_unix_epoch(now);
-            match known.clients.verify_client_cert(&as_version_3(own), others, now) {
-                // That it has ended meanwhile is no reason to end the connection.
-                Err(Error::InvalidCertificate(why)) => {
-                    matches!(
-                        why,
-                        rustls::CertificateError::Expired
-                            | rustls::CertificateError::ExpiredContext { .. }
-                    )
-                }
-                verified => verified.is_ok(),
-            }
+            known.clients.verify_client_cert(&as_version_3(own), others, now).is_ok()
         };
         if authorities.wait_for(|known| !believed(known)).await.is_err() {
             std::future::pending().await

@@ -5,12 +5,15 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::io::Read;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use skiff_kit::causes;
+use skiff_kit::tls::Expiry;
 use skiff_proto::grpc::raft::SnapshotChunk;
 use skiff_proto::grpc::raft::raft_client::RaftClient;
 use tokio::runtime::Handle;
@@ -62,6 +65,9 @@ struct Connection {
     number: u64,
     urls: Vec<String>,
     heard: Instant,
+    /// The other member closes the connection when its certificate expires. It is replaced just
+    /// before that, so that no call is lost.
+    reopen: Expiry,
 }
 
 #[derive(Default)]
@@ -96,15 +102,23 @@ impl GrpcTransport {
         if let Some(connection) = connections.open.get(&(to.id, lane))
             && connection.urls == to.urls
             && !connection.link.is_over()
+            && !connection.reopen.has_passed()
         {
             return Ok((connection.link.clone(), connection.number));
         }
+        let reopen = self.expiry().with_notice();
         let (client, number) = self.client(to, &mut connections)?;
         let link = Arc::new(Link::open(client, &self.sockets));
         let (urls, heard) = (to.urls.clone(), Instant::now());
-        let connection = Connection { link: link.clone(), number, urls, heard };
+        let connection = Connection { link: link.clone(), number, urls, heard, reopen };
         connections.open.insert((to.id, lane), connection);
         Ok((link, number))
+    }
+
+    fn expiry(&self) -> Expiry {
+        let pem = self.tls.as_ref().map(|tls| tls.identity.pem().cert_pem).unwrap_or_default();
+        let chain = Vec::from_iter(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        Expiry::of(&chain, SystemTime::now())
     }
 
     /// For a new connection, which is opened when it is first used.

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -14,7 +14,6 @@ use skiff_proto::grpc::raft::raft_server::{Raft, RaftServer};
 use skiff_proto::grpc::raft::{self as wire, Answer, Call, Message, SnapshotChunk};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
@@ -23,6 +22,7 @@ use super::receiver::Receiver;
 use super::transport::Method;
 use super::{MAX_MESSAGE_BYTES, PeerTls, WINDOW_BYTES};
 use crate::WitnessCertificate;
+use crate::expiring::Expiring;
 use crate::store::Store;
 
 /// Takes what other members send.
@@ -169,13 +169,15 @@ fn accepted(listener: TcpListener) -> impl Stream<Item = TcpStream> + Send {
 fn secured(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
-) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> + Send {
+) -> impl Stream<Item = io::Result<Expiring>> + Send {
     let acceptor = TlsAcceptor::from(tls);
     let shaken = accepted(listener).map(move |stream| {
         let acceptor = acceptor.clone();
         async move {
+            let opened = SystemTime::now();
             let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
-            shaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            let stream = shaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            stream.map(|stream| Expiring::new(stream, opened))
         }
     });
     // The server would stop at an error.
