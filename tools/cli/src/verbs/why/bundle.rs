@@ -11,11 +11,12 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 use skiff_client::{Api, ListOptions, Target};
-use skiff_inspect::fields::{Reference, text};
+use skiff_inspect::fields::{Reference, items, text};
 use skiff_inspect::snapshot::list;
 use skiff_inspect::snapshot::objects::{Objects, parse_without_managed_fields};
-use skiff_inspect::why::Finding;
-use skiff_proto::resource::{EVENTS, NODES, SECRETS};
+use skiff_inspect::why::{Cause, Finding};
+use skiff_proto::model::{ALL_NAMESPACES, Change, History};
+use skiff_proto::resource::{EVENTS, NAMESPACES, NODES, SECRETS};
 
 use super::Report;
 use crate::connect::{explain, warn};
@@ -38,6 +39,14 @@ const SENSITIVE: [&str; 11] = [
 ];
 /// The reasons whose message has a program's output.
 const OUTPUT_REASONS: [&str; 3] = ["Unhealthy", "ProbeWarning", "PostStartHookError"];
+/// The reasons whose message can quote a command or a path after `$(VAR)` was expanded.
+const START_REASONS: [&str; 5] = [
+    "CrashLoopBackOff",
+    "CreateContainerConfigError",
+    "CreateContainerError",
+    "Failed",
+    "RunContainerError",
+];
 /// A shorter value occurs in messages by chance.
 const MIN_QUOTED_BYTES: usize = 6;
 
@@ -91,6 +100,50 @@ impl Redactor {
         }
     }
 
+    /// Messages can be older than a change, and quote the values from before it.
+    fn remember_earlier_values(&mut self, change: Change) {
+        for field in change.fields {
+            let mut keys = field.pointer.split('/');
+            let is_sensitive = keys.any(|key| key == "value" || SENSITIVE.contains(&key));
+            self.redact(&mut field.old.unwrap_or_default(), is_sensitive);
+        }
+        if let Some(mut manifest) = change.manifest {
+            self.redact_object(&mut manifest);
+        }
+    }
+
+    /// A container has the values that its Secrets had when it started, and nothing records those.
+    /// So a message that could quote one is removed whole. Returns the pods that have such messages.
+    fn remove_expanded_messages(&mut self, objects: &mut [Value]) -> BTreeSet<Reference> {
+        let pods = Vec::from_iter(objects.iter().filter(|object| expands_references(object)));
+        let uids = BTreeSet::from_iter(pods.iter().map(|pod| pod["metadata"]["uid"].to_string()));
+        let references = pods.into_iter().map(Reference::to).collect();
+        for object in objects {
+            let subject = object.get("involvedObject").unwrap_or(&object["metadata"]);
+            if uids.contains(&subject["uid"].to_string()) {
+                self.remove_start_messages(object);
+            }
+        }
+        references
+    }
+
+    fn remove_start_messages(&mut self, value: &mut Value) {
+        if START_REASONS.contains(&text(value, &["reason"]))
+            && let Some(message) = value.get_mut("message")
+        {
+            self.redact(message, true);
+        }
+        match value {
+            Value::Array(items) => {
+                items.iter_mut().for_each(|item| self.remove_start_messages(item))
+            }
+            Value::Object(fields) => {
+                fields.values_mut().for_each(|field| self.remove_start_messages(field))
+            }
+            _ => {}
+        }
+    }
+
     fn scrub(&self, message: &mut String) {
         // Evidence may be shortened in the middle of a value.
         if message.ends_with("...") || self.0.contains(message) {
@@ -116,13 +169,43 @@ impl Redactor {
         }
     }
 
-    fn scrub_finding(&self, finding: &mut Finding) {
+    fn scrub_finding(&self, finding: &mut Finding, expanding: &BTreeSet<Reference>) {
         finding.log = None;
+        if finding.cause == Cause::StartError && expanding.contains(&finding.object) {
+            // They are derived from the runtime's error.
+            finding.causes.clear();
+        }
         for change in &mut finding.changes {
             (change.details, change.undo) = Default::default();
         }
         finding.evidence.iter_mut().for_each(|line| self.scrub(line));
-        finding.causes.iter_mut().for_each(|cause| self.scrub_finding(cause));
+        finding.causes.iter_mut().for_each(|cause| self.scrub_finding(cause, expanding));
+    }
+}
+
+/// True for a pod that may put a value of a Secret or a ConfigMap into a command or a path.
+fn expands_references(object: &Value) -> bool {
+    let lists = ["initContainers", "containers", "ephemeralContainers"];
+    let mut containers = lists.into_iter().flat_map(|list| items(&object["spec"][list]));
+    object["kind"] == "Pod"
+        && containers.any(|container| {
+            let mut variables = items(&container["env"]).iter();
+            let has_references = container["envFrom"].is_array()
+                || variables.any(|variable| variable["valueFrom"].is_object());
+            has_references && container.to_string().contains("$(")
+        })
+}
+
+/// Empty for a server that keeps no history.
+async fn recent_changes(api: &dyn Api, namespace: &str) -> Vec<Change> {
+    let scope = if namespace.is_empty() { ALL_NAMESPACES } else { namespace };
+    match api.get(&Target::one(&NAMESPACES, "", scope).subresource("history")).await {
+        Ok(history) => history.parse::<History>().unwrap_or_default().changes,
+        Err(status) if status.is_not_found() => Vec::new(),
+        Err(status) => {
+            warn(&format!("messages were not searched for earlier values: {status}"));
+            Vec::new()
+        }
     }
 }
 
@@ -187,9 +270,13 @@ pub async fn write(
     };
     remove_foreign_messages(&mut objects);
     let mut redactor = Redactor::default();
+    let expanding = redactor.remove_expanded_messages(&mut objects);
+    for change in recent_changes(api, namespace).await {
+        redactor.remember_earlier_values(change);
+    }
     objects.iter_mut().for_each(|object| redactor.redact_object(object));
     objects.iter_mut().for_each(|object| redactor.scrub_messages("", object));
-    findings.into_iter().for_each(|finding| redactor.scrub_finding(finding));
+    findings.into_iter().for_each(|finding| redactor.scrub_finding(finding, &expanding));
     unchecked.iter_mut().for_each(|line| redactor.scrub(line));
     let objects: BTreeMap<_, _> =
         objects.iter().map(|object| (Reference::to(object), object)).collect();
@@ -244,5 +331,36 @@ mod tests {
             Redactor::default().redact_object(&mut object);
             assert_eq!(object["status"], json!({"conditions": null}));
         }
+    }
+
+    #[test]
+    fn a_message_that_may_quote_an_earlier_value_of_a_secret_is_removed() {
+        let failure = |uid: &str, command: &str| {
+            let container =
+                json!({"command": [command], "envFrom": [{"secretRef": {"name": "s"}}]});
+            let waiting = json!({"reason": "RunContainerError", "message": "no program hunter2"});
+            let pod = json!({"kind": "Pod", "metadata": {"uid": uid, "name": uid},
+                "spec": {"containers": [container]},
+                "status": {"containerStatuses": [{"state": {"waiting": waiting}}]}});
+            let event = json!({"kind": "Event", "involvedObject": {"uid": uid},
+                "reason": "Failed", "message": "Error: no program hunter2"});
+            [pod, event]
+        };
+        let mut objects = [failure("a", "$(PROGRAM)"), failure("b", "sh")].concat();
+        assert_eq!(Redactor::default().remove_expanded_messages(&mut objects).len(), 1);
+        let quotes = Vec::from_iter(objects.iter().map(|it| it.to_string().contains("hunter2")));
+        assert_eq!(quotes, [false, false, true, true]);
+    }
+
+    #[test]
+    fn the_values_from_before_a_change_are_removed_from_messages() {
+        let change = json!({"fields": [
+            {"pointer": "/metadata/annotations/auth", "old": "hunter2"},
+            {"pointer": "/spec/containers/0/image", "old": "shop/web:1"}]});
+        let mut redactor = Redactor::default();
+        redactor.remember_earlier_values(serde_json::from_value(change).expect("a change"));
+        let mut message = "shop/web:1 rejects hunter2".to_owned();
+        redactor.scrub(&mut message);
+        assert_eq!(message, "shop/web:1 rejects (removed)");
     }
 }
