@@ -89,13 +89,20 @@ pub struct Pods {
     addresses: HashMap<ObjectKey, Vec<IpAddr>>,
     /// Names as on the wire.
     searches: HashMap<IpAddr, Box<[Box<[u8]>]>>,
-    owners: HashMap<IpAddr, ObjectKey>,
+    owners: HashMap<IpAddr, Owner>,
+}
+
+/// The pod that has an address.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Owner {
+    pub key: ObjectKey,
+    pub uid: String,
 }
 
 impl Pods {
     /// Without addresses, or without a search list: the pod is forgotten. An address is its last
     /// owner's, so that one that is given to another pod does not keep the list of the first.
-    pub fn set(&mut self, pod: &ObjectKey, addresses: Vec<IpAddr>, searches: &[String]) {
+    pub fn set(&mut self, pod: &ObjectKey, uid: &str, addresses: Vec<IpAddr>, searches: &[String]) {
         let names = searches.iter().filter_map(|name| Name::from_text(name));
         let names: Box<[Box<[u8]>]> = names.map(|name| name.as_bytes().into()).collect();
         let addresses = if names.is_empty() { Vec::new() } else { addresses };
@@ -107,7 +114,7 @@ impl Pods {
         }
         for address in &addresses {
             self.searches.insert(*address, names.clone());
-            self.owners.insert(*address, pod.clone());
+            self.owners.insert(*address, Owner { key: pod.clone(), uid: uid.to_owned() });
         }
         if !addresses.is_empty() {
             self.addresses.insert(pod.clone(), addresses);
@@ -115,7 +122,7 @@ impl Pods {
     }
 
     /// The pod that has an address, and its search list.
-    pub fn at(&self, address: IpAddr) -> Option<(&ObjectKey, &[Box<[u8]>])> {
+    pub fn at(&self, address: IpAddr) -> Option<(&Owner, &[Box<[u8]>])> {
         Some((self.owners.get(&address)?, self.searches.get(&address)?))
     }
 
@@ -137,7 +144,7 @@ mod tests {
         let mut directory = Directory::new(Zone::new(domain, Vec::new(), Vec::new(), 0));
         let searches = ["demo.svc.cluster.local", "svc.cluster.local", "cluster.local", "lan"];
         let searches = searches.map(str::to_owned);
-        directory.pods.set(&ObjectKey::new("demo", "web"), vec![CLIENT], &searches);
+        directory.pods.set(&ObjectKey::new("demo", "web"), "", vec![CLIENT], &searches);
         let db = json!({"spec": {"clusterIP": "10.43.0.5"}});
         let db = serde_json::from_value(db).expect("a service");
         directory.zone.set_service(&ObjectKey::new("demo", "db"), Some(&db));
@@ -181,10 +188,10 @@ mod tests {
     fn an_address_is_its_last_pods() {
         let mut directory = directory();
         let searches = ["shop.svc.cluster.local".to_owned()];
-        directory.pods.set(&ObjectKey::new("shop", "new"), vec![CLIENT], &searches);
-        directory.pods.set(&ObjectKey::new("demo", "web"), Vec::new(), &[]);
+        directory.pods.set(&ObjectKey::new("shop", "new"), "", vec![CLIENT], &searches);
+        directory.pods.set(&ObjectKey::new("demo", "web"), "", Vec::new(), &[]);
         assert_eq!(next(&directory, CLIENT, "a.b.c.shop.svc.cluster.local"), ["a.b.c."]);
-        directory.pods.set(&ObjectKey::new("shop", "new"), Vec::new(), &[]);
+        directory.pods.set(&ObjectKey::new("shop", "new"), "", Vec::new(), &[]);
         assert!(next(&directory, CLIENT, "a.b.c.shop.svc.cluster.local").is_empty());
     }
 }

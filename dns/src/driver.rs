@@ -190,7 +190,7 @@ impl Follow for Pods {
             !pod.spec.host_network && !matches!(pod.status.phase.as_str(), "Succeeded" | "Failed")
         });
         let Some(pod) = pod else {
-            self.resolver.change().pods.set(key, Vec::new(), &[]);
+            self.resolver.change().pods.set(key, "", Vec::new(), &[]);
             return Ok(());
         };
         let addresses = pod.status.pod_ips.iter().filter_map(|ip| ip.ip.parse().ok()).collect();
@@ -199,7 +199,7 @@ impl Follow for Pods {
         let cluster = ClusterDns { servers: &self.servers, domain: &self.domain };
         let (conf, _) =
             ResolvConf::of_pod(&pod.spec, &key.namespace, cluster, &ResolvConf::parse(&host));
-        self.resolver.change().pods.set(key, addresses, &conf.searches);
+        self.resolver.change().pods.set(key, &pod.metadata.uid, addresses, &conf.searches);
         Ok(())
     }
 

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use skiff_proto::ObjectKey;
-use skiff_proto::model::FailedLookup;
+use skiff_kit::fair;
+use skiff_proto::model::{FailedLookup, name_stem};
 
-use crate::directory::Directory;
+use crate::directory::{Directory, Owner};
 use crate::resolver::Resolver;
 use crate::wire::Name;
 use crate::zone::{Node, What};
@@ -33,7 +33,7 @@ struct OfPod {
 
 /// A pod's failures outlive it, because a Job's pod ends with them.
 #[derive(Default)]
-pub struct Failures(HashMap<ObjectKey, OfPod>);
+pub struct Failures(HashMap<Owner, OfPod>);
 
 /// The name that the program has looked up, if this failed query ends its lookup.
 ///
@@ -59,20 +59,14 @@ pub fn failed_name(
 impl Failures {
     pub fn add(
         &mut self,
-        pod: &ObjectKey,
+        pod: &Owner,
         searches: &[Box<[u8]>],
         name: &Name,
         server_failure: bool,
         now: u32,
     ) {
         if !self.0.contains_key(pod) {
-            let latest = |of: &OfPod| of.names.last().map_or(0, |failure| failure.last);
-            self.0.retain(|_, of| now.saturating_sub(latest(of)) < MAX_AGE_SECONDS);
-            if self.0.len() >= MAX_PODS
-                && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, of)| latest(of))
-            {
-                self.0.remove(&oldest.clone());
-            }
+            self.make_space(now);
             self.0.insert(pod.clone(), OfPod { searches: searches.into(), names: Vec::new() });
         }
         let Some(OfPod { names, .. }) = self.0.get_mut(pod) else { return };
@@ -89,10 +83,27 @@ impl Failures {
         names.push(failure);
     }
 
+    /// For one more pod.
+    fn make_space(&mut self, now: u32) {
+        let latest = |of: &OfPod| of.names.last().map_or(0, |failure| failure.last);
+        self.0.retain(|_, of| now.saturating_sub(latest(of)) < MAX_AGE_SECONDS);
+        let mut pods = Vec::from_iter(&self.0);
+        pods.sort_by_key(|(_, of)| latest(of));
+        let records = pods.iter().map(|(pod, _)| fair::Record {
+            tenant: &pod.key.namespace,
+            source: name_stem(&pod.key.name),
+            bytes: 1,
+        });
+        let excess = fair::excess(&Vec::from_iter(records), MAX_PODS - 1);
+        for pod in Vec::from_iter(excess.into_iter().map(|at| pods[at].0.clone())) {
+            self.0.remove(&pod);
+        }
+    }
+
     /// Omits the names that the cluster has by now. An empty namespace stands for all.
     pub fn list(&self, directory: &Directory, namespace: &str, now: u32) -> Vec<FailedLookup> {
         let pods =
-            self.0.iter().filter(|(pod, _)| namespace.is_empty() || pod.namespace == namespace);
+            self.0.iter().filter(|(pod, _)| namespace.is_empty() || pod.key.namespace == namespace);
         let all = pods.flat_map(|(pod, of)| of.names.iter().map(move |failure| (pod, of, failure)));
         all.filter_map(|(pod, of, failure)| {
             let (name, _) = Name::read(&failure.name, 0)?;
@@ -104,8 +115,9 @@ impl Failures {
             });
             let age = now.saturating_sub(failure.last);
             (!exists && age < MAX_AGE_SECONDS).then(|| FailedLookup {
-                namespace: pod.namespace.to_string(),
-                pod: pod.name.to_string(),
+                namespace: pod.key.namespace.to_string(),
+                pod: pod.key.name.to_string(),
+                pod_uid: pod.uid.clone(),
                 name: name.to_string().trim_end_matches('.').to_owned(),
                 server_failure: failure.server_failure,
                 queries: failure.queries,
@@ -134,11 +146,17 @@ impl FailedLookups {
 
 #[cfg(test)]
 mod tests {
+    use skiff_proto::ObjectKey;
+
     use super::*;
     use crate::zone::Zone;
 
     fn name(text: &str) -> Name {
         Name::from_text(text).expect("a name")
+    }
+
+    fn owner(namespace: &str, pod: &str, uid: &str) -> Owner {
+        Owner { key: ObjectKey::new(namespace, pod), uid: uid.into() }
     }
 
     fn searches() -> Vec<Box<[u8]>> {
@@ -174,7 +192,7 @@ mod tests {
             Directory::new(Zone::new(name("cluster.local"), Vec::new(), Vec::new(), 0));
         let mut failures = Failures::default();
         let mut fail = |pod: &str, host: &str| {
-            failures.add(&ObjectKey::new("shop", pod), &searches(), &name(host), false, 10);
+            failures.add(&owner("shop", pod, pod), &searches(), &name(host), false, 10);
         };
         fail("web", "db");
         (0..1000).for_each(|number| fail("noisy", &format!("host-{number}")));
@@ -185,5 +203,22 @@ mod tests {
         let db = serde_json::from_value(db).expect("a Service");
         directory.zone.set_service(&ObjectKey::new("shop", "db"), Some(&db));
         assert_eq!(count(&directory, 20), MAX_NAMES_PER_POD);
+    }
+
+    #[test]
+    fn pods_neither_inherit_nor_displace_the_failures_of_others() {
+        let directory = Directory::new(Zone::new(name("cluster.local"), Vec::new(), Vec::new(), 0));
+        let mut failures = Failures::default();
+        failures.add(&owner("shop", "web", "old"), &searches(), &name("db"), false, 1);
+        failures.add(&owner("shop", "web", "new"), &searches(), &name("db"), false, 2);
+        for number in 0..MAX_PODS + 50 {
+            let pod = format!("job{number}");
+            failures.add(&owner("bank", &pod, &pod), &searches(), &name("db"), false, 3);
+        }
+        let mut found = failures.list(&directory, "shop", 4);
+        found.sort_by_key(|lookup| lookup.age_seconds);
+        let found = Vec::from_iter(found.iter().map(|lookup| (&*lookup.pod_uid, lookup.queries)));
+        assert_eq!(found, [("new", 1), ("old", 1)]);
+        assert_eq!(failures.0.len(), MAX_PODS);
     }
 }

@@ -34,7 +34,7 @@ fn resolver() -> Resolver {
     let slice = serde_json::from_value(slice).unwrap();
     directory.zone.set_slice(&ObjectKey::new("ns", "db"), Some(&slice));
     let searches = ["ns.svc.cluster.local", "svc.cluster.local"].map(String::from);
-    directory.pods.set(&ObjectKey::new("ns", "pod"), vec![POD.into()], &searches);
+    directory.pods.set(&ObjectKey::new("ns", "pod"), "", vec![POD.into()], &searches);
     drop(directory);
     resolver
 }

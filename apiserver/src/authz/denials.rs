@@ -1,11 +1,11 @@
 //! The latest requests of service accounts that were denied, for `skiff why`. They are only in this
 //! server's memory.
 
-use std::collections::VecDeque;
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use skiff_kit::fair;
 use skiff_proto::model::DeniedRequest;
 
 use super::{Attributes, Authorizers, Request};
@@ -17,13 +17,23 @@ const MAX_PER_ACCOUNT: usize = 8;
 const MAX_FIELD_BYTES: usize = 400;
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 
-/// Each has the user's name. The latest is first.
+struct Denial {
+    namespace: String,
+    /// It differs for an account that was created again.
+    account_uid: String,
+    request: DeniedRequest,
+    at: Instant,
+}
+
+/// The latest is last.
 #[derive(Default)]
-pub struct Denials(Mutex<VecDeque<(String, DeniedRequest, Instant)>>);
+pub struct Denials(Mutex<Vec<Denial>>);
 
 impl Denials {
-    pub fn record(&self, user: &User, request: &Request<'_>) {
-        let (Some(_), Request::Resource(of)) = (account(&user.name), request) else { return };
+    pub fn record(&self, user: &User, account_uid: &str, request: &Request<'_>) {
+        let (Some((home, _)), Request::Resource(of)) = (account(&user.name), request) else {
+            return;
+        };
         let pod = user.extra.get(POD_UID).and_then(|uids| uids.first()).map_or("", |uid| uid);
         let fields = [of.verb, of.group, of.resource, of.subresource, of.namespace, of.name, pod];
         if fields.iter().chain([&&*user.name]).any(|field| field.len() > MAX_FIELD_BYTES) {
@@ -40,17 +50,33 @@ impl Denials {
             pod,
             age_seconds: 0,
         };
-        let (mut all, mut own) = (self.0.lock(), 0);
-        all.retain(|(name, known, _)| {
-            own += usize::from(*name == user.name && *known != denied);
-            *name != user.name || (*known != denied && own < MAX_PER_ACCOUNT)
+        let mut all = self.0.lock();
+        let is_own = |known: &Denial| known.account_uid == account_uid;
+        all.retain(|known| !is_own(known) || known.request != denied);
+        if all.iter().filter(|known| is_own(known)).count() >= MAX_PER_ACCOUNT
+            && let Some(oldest) = all.iter().position(is_own)
+        {
+            all.remove(oldest);
+        }
+        all.push(Denial {
+            namespace: home.to_owned(),
+            account_uid: account_uid.to_owned(),
+            request: denied,
+            at: Instant::now(),
         });
-        all.truncate(MAX_DENIALS - 1);
-        all.push_front((user.name.clone(), denied, Instant::now()));
+        let records = all.iter().map(|known| fair::Record {
+            tenant: &known.namespace,
+            source: &known.account_uid,
+            bytes: 1,
+        });
+        let excess = fair::excess(&Vec::from_iter(records), MAX_DENIALS);
+        if let Some(position) = excess.first() {
+            all.remove(*position);
+        }
     }
 
     /// The subresource `denials` of a service account. It omits what has been allowed since.
-    pub fn of(&self, authorizers: &Authorizers, namespace: &str, name: &str) -> Value {
+    pub fn of(&self, authorizers: &Authorizers, namespace: &str, name: &str, uid: &str) -> Value {
         let groups = [account_groups(namespace), vec![AUTHENTICATED.to_owned()]].concat();
         let user = User { name: account_user(namespace, name), groups, ..User::default() };
         let is_denied = |denied: &DeniedRequest| {
@@ -60,10 +86,10 @@ impl Denials {
             !authorizers.decide(&user, &Request::Resource(of)).allows()
         };
         let all = self.0.lock();
-        let own = all.iter().filter(|(name, denied, _)| *name == user.name && is_denied(denied));
-        let requests = own.map(|(_, denied, at)| DeniedRequest {
-            age_seconds: at.elapsed().as_secs(),
-            ..denied.clone()
+        let own = all.iter().rev().filter(|known| known.account_uid == uid);
+        let requests = own.filter(|known| is_denied(&known.request)).map(|known| DeniedRequest {
+            age_seconds: known.at.elapsed().as_secs(),
+            ..known.request.clone()
         });
         json!({
             "apiVersion": "skiff.dev/v1",
@@ -79,21 +105,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_account_cannot_displace_the_others() {
+    fn neither_an_account_nor_a_namespace_displaces_the_others() {
         let denials = Denials::default();
-        let deny = |account: &str, name: &str| {
+        let deny = |namespace: &str, account: &str, name: &str| {
             let request = Request::Resource(Attributes { name, ..Attributes::default() });
-            denials.record(&User::new(&account_user("shop", account), &[]), &request);
+            denials.record(&User::new(&account_user(namespace, account), &[]), account, &request);
         };
         let count = |account| {
-            denials.of(&Authorizers(Vec::new()), "shop", account)["requests"]
-                .as_array()
-                .map(Vec::len)
+            let found = denials.of(&Authorizers(Vec::new()), "shop", account, account);
+            found["requests"].as_array().map(Vec::len)
         };
-        (0..2).for_each(|_| deny("quiet", "a"));
-        (0..1000).for_each(|number| deny("noisy", &number.to_string()));
+        (0..2).for_each(|_| deny("shop", "quiet", "a"));
+        (0..1000).for_each(|number| deny("shop", "noisy", &number.to_string()));
+        (0..2 * MAX_DENIALS).for_each(|number| deny("bank", &number.to_string(), "a"));
         assert_eq!((count("quiet"), count("noisy")), (Some(1), Some(MAX_PER_ACCOUNT)));
-        (0..MAX_DENIALS).for_each(|number| deny(&number.to_string(), "a"));
-        assert_eq!(count("quiet"), Some(0));
+        assert_eq!(denials.0.lock().len(), MAX_DENIALS);
     }
 }

@@ -10,16 +10,17 @@ use std::sync::Arc;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use skiff_proto::Status;
+use skiff_proto::resource::SERVICE_ACCOUNTS;
 
 use super::denials::Denials;
 use super::node::ingress::IngressRead;
 use super::rbac::Rbac;
 use super::{Authorizers, Decision, Reason, Request, forbidden};
 use crate::authn::authenticators::{Authenticated, Authenticators, Credentials};
-use crate::authn::impersonation::Impersonation;
+use crate::authn::impersonation::{Impersonation, account};
 use crate::authn::{self, User};
 use crate::context::RequestContext;
-use crate::storage::Storage;
+use crate::storage::{Storage, key};
 
 /// The audit annotations of authorization.
 const DECISION: &str = "authorization.k8s.io/decision";
@@ -96,8 +97,19 @@ impl Gate {
         if decision.allows() {
             return Ok(());
         }
-        self.denials.record(user, request);
+        if let Some(uid) = self.account_uid(user) {
+            self.denials.record(user, &uid, request);
+        }
         Err(forbidden(user, request, &why.to_string()))
+    }
+
+    /// `None` unless the user is a service account that exists.
+    fn account_uid(&self, user: &User) -> Option<String> {
+        let (namespace, name) = account(&user.name)?;
+        // A user who impersonates the account has no UID, or one of their choice.
+        let accounts = self.storage.hub().filled(&SERVICE_ACCOUNTS)?;
+        let entry = accounts.get(&key::path(namespace, name))?;
+        Some(entry.object.uid().to_owned())
     }
 
     fn allows_anonymous(&self, request: &Request<'_>) -> bool {

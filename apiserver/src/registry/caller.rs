@@ -326,8 +326,11 @@ impl Api for Caller {
         if target.subresource == "denials" && target.resource == SERVICE_ACCOUNTS {
             // Like a status, it is readable with the account.
             self.authorize_object("get", &target.clone().subresource("")).await?;
+            let Target { namespace, name, .. } = target;
+            let account = self.registry.storage.lookup(&SERVICE_ACCOUNTS, namespace, name).await?;
+            let uid = account.as_ref().map_or("", |entry| entry.object.uid());
             let gate = &self.registry.gate;
-            let denials = gate.denials.of(&gate.authorizers, &target.namespace, &target.name);
+            let denials = gate.denials.of(&gate.authorizers, namespace, name, uid);
             return super::tokens::answer(&denials);
         }
         // Boxed to keep the future of every other get small.

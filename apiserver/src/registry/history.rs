@@ -1,6 +1,7 @@
 //! The subresources `history` of any object and `lastlog` of a pod. Both outlive their object.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -11,17 +12,20 @@ use serde_json::json;
 use skiff_client::Target;
 use skiff_proto::model::{ALL_NAMESPACES, Change, LastContainerLog, LastLog};
 use skiff_proto::resource::{NAMESPACES, PODS};
-use skiff_proto::{FieldSelector, Object, Status, Timestamp};
+use skiff_proto::{FieldSelector, Object, Resource, Status, Timestamp};
 
 use super::caller::{Caller, scope};
 use super::tokens::answer;
 use crate::authz::{Attributes, Request};
+use crate::storage::ObjectRef;
 
 /// The part of a change that selects it.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Subject {
     time: Option<Timestamp>,
+    #[serde(rename = "apiVersion")]
+    api_version: String,
     resource: String,
     namespace: String,
     name: String,
@@ -43,9 +47,38 @@ impl Caller {
     /// request, it is not reported as denied.
     pub(super) fn may_get(&self, resource: &str, namespace: &str, name: &str) -> bool {
         let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
-        let attributes =
-            Attributes { verb: "get", group, resource, namespace, name, ..Attributes::default() };
+        self.may(Attributes { verb: "get", group, resource, namespace, name, ..Default::default() })
+    }
+
+    fn may(&self, attributes: Attributes<'_>) -> bool {
         self.registry.gate.authorizers.decide(&self.user, &Request::Resource(attributes)).allows()
+    }
+
+    /// The UID of the object that has the subject's name, or that had it last. A permission for one
+    /// name covers only that object, because an earlier one may have had another owner.
+    async fn latest_uid(&self, of: &Subject, lines: &[(Subject, &[u8])]) -> Result<String, Status> {
+        let same = lines.iter().rev().map(|(subject, _)| subject).find(|other| {
+            other.name == of.name
+                && other.resource == of.resource
+                && other.namespace == of.namespace
+        });
+        let latest = same.unwrap_or(of);
+        let (plural, group) = latest.resource.split_once('.').unwrap_or((&latest.resource, ""));
+        let version = latest.api_version.rsplit('/').next().unwrap_or_default();
+        let resource = Resource {
+            group: group.to_owned().into(),
+            version: version.to_owned().into(),
+            plural: plural.to_owned().into(),
+        };
+        let storage = &self.registry.storage;
+        // The object may exist in another version of its kind, so no record is known to be its own.
+        let Ok(kind) = storage.kind(&resource) else { return Ok(String::new()) };
+        let target = ObjectRef { kind: &kind, namespace: &of.namespace, name: &of.name };
+        match storage.read_stored(target).await {
+            Ok(entry) => Ok(entry.object.uid().to_owned()),
+            Err(status) if status.is_not_found() => Ok(latest.uid.clone()),
+            Err(status) => Err(status),
+        }
     }
 
     fn is_retained(&self, subject: &Subject, now: SystemTime) -> bool {
@@ -73,6 +106,7 @@ impl Caller {
             entry.is_some_and(|entry| entry.object.uid() == subject.uid)
         };
         let (lines, now, mut allowed) = (lines(&values), SystemTime::now(), HashMap::new());
+        let mut latest = HashMap::new();
         let mut changes = Vec::new();
         for (subject, line) in &lines {
             let Subject { namespace, name, .. } = subject;
@@ -80,14 +114,22 @@ impl Caller {
                 || (is_namespace && (target.name == ALL_NAMESPACES || !namespace.is_empty()));
             let is_own_scope = subject.resource == "namespaces" && is_current(subject);
             let place = if is_own_scope { name } else { namespace };
-            if is_selected
-                && self.is_retained(subject, now)
-                && (*allowed
-                    .entry((&subject.resource, place))
-                    .or_insert_with(|| self.may_get(&subject.resource, place, ""))
-                    || self.may_get(&subject.resource, place, name))
-            {
+            if !is_selected || !self.is_retained(subject, now) {
+                continue;
+            }
+            let may_get_all = *allowed
+                .entry((&subject.resource, place))
+                .or_insert_with(|| self.may_get(&subject.resource, place, ""));
+            if may_get_all {
                 changes.push(*line);
+            } else if self.may_get(&subject.resource, place, name) {
+                let uid = match latest.entry((&subject.resource, namespace, name)) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => new.insert(self.latest_uid(subject, &lines).await?),
+                };
+                if *uid == subject.uid {
+                    changes.push(*line);
+                }
             }
         }
         let head = format!(
@@ -117,6 +159,19 @@ impl Caller {
         let Some((pod, ended)) = latest.find_map(|pod| Some((pod, pod.ended.as_ref()?))) else {
             return Err(Status::not_found(&PODS, &target.name));
         };
+        // A permission for one name covers only the pod that has it now, or that had it last.
+        let all_logs = Attributes {
+            verb: "get",
+            resource: "pods",
+            subresource: "log",
+            namespace: &target.namespace,
+            ..Attributes::default()
+        };
+        if !self.may(all_logs)
+            && self.registry.storage.lookup(&PODS, &pod.namespace, &pod.name).await?.is_some()
+        {
+            return Err(Status::not_found(&PODS, &target.name));
+        }
         let read = |container, previous| {
             self.registry.egress.last_log(&ended.node, pod, container, previous)
         };

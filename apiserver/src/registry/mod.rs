@@ -17,6 +17,7 @@ mod field_managers;
 mod guaranteed_update;
 mod history;
 mod hooks;
+mod lookups;
 mod measured;
 pub mod options;
 mod patch;

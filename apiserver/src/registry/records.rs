@@ -5,21 +5,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use skiff_client::{ListOptions, Target};
 use skiff_proto::model::{
-    ALL_NAMESPACES, ConnectionEnd, DroppedConnection, FailedLookup, Pod, Records, RecordsQuery,
-    Referenced, references, workload,
+    ALL_NAMESPACES, ConnectionEnd, DroppedConnection, Pod, Records, RecordsQuery, workload,
 };
-use skiff_proto::resource::{PODS, SECRETS};
+use skiff_proto::resource::PODS;
 use skiff_proto::static_pod::MIRROR;
 use skiff_proto::{FieldSelector, Object, Status};
 
 use super::caller::Caller;
 use super::history::document;
+use super::lookups;
 use super::tokens::answer;
+use crate::storage::key;
 
 pub const SUBRESOURCES: [&str; 3] = [Records::CONNECTIONS, Records::USAGE, Records::VOLUMES];
 
@@ -29,7 +28,11 @@ impl Caller {
         self.authorize("list", &Target::all(&PODS, namespace), &FieldSelector::default()).await?;
         let query =
             RecordsQuery { namespace: namespace.into(), subresource: target.subresource.clone() };
+        let requested = SystemTime::now();
         let mut records = self.registry.egress.records(query).await?;
+        let storage = &self.registry.storage;
+        storage.hub().fresh().await?;
+        self.forget_former_pods(&mut records.drops).await?;
         // A node reports what it likes, so the user's scope is enforced here.
         let is_here = |other: &str| namespace.is_empty() || other == namespace;
         records.drops.retain(|drop| is_here(&drop.from.namespace) || is_here(&drop.to.namespace));
@@ -39,13 +42,10 @@ impl Caller {
                 "Ingress" => "ingresses.networking.k8s.io".to_owned(),
                 kind => format!("{}s.gateway.networking.k8s.io", kind.to_lowercase()),
             };
-            self.may_get(&resource, &route.namespace, &route.name)
+            is_here(&route.namespace) && self.may_get(&resource, &route.namespace, &route.name)
         });
-        let mut lookups = Vec::new();
-        for lookup in records.lookups.drain(..).filter(|lookup| is_here(&lookup.namespace)) {
-            lookups.extend(self.of_current_pod(lookup).await?);
-        }
-        records.lookups = lookups;
+        records.lookups.retain(|lookup| is_here(&lookup.namespace));
+        records.lookups = lookups::redact(storage, records.lookups, requested).await?;
         if !records.containers.is_empty() || !records.volumes.is_empty() {
             let workloads = self.workloads(namespace).await?;
             records.containers.retain_mut(|container| {
@@ -58,6 +58,23 @@ impl Caller {
             });
         }
         answer(&document("Records", &target.name, json!(records)))
+    }
+
+    /// A node that lags behind can name a pod whose name another one has taken.
+    async fn forget_former_pods(&self, drops: &mut [DroppedConnection]) -> Result<(), Status> {
+        let storage = &self.registry.storage;
+        let pods = storage.hub().cache(&storage.kind(&PODS)?).await?;
+        let ends = drops.iter_mut().flat_map(|drop| [&mut drop.from, &mut drop.to]);
+        for end in ends.filter(|end| !end.pod.is_empty()) {
+            let pod = pods.get(&key::path(&end.namespace, &end.pod));
+            let pod = pod.and_then(|entry| entry.object.parse::<Pod>().ok());
+            let addresses = pod.unwrap_or_default().status.pod_ips;
+            if !addresses.iter().any(|address| address.ip == end.address) {
+                end.namespace.clear();
+                end.pod.clear();
+            }
+        }
+        Ok(())
     }
 
     fn hide_unreadable(&self, drop: &mut DroppedConnection, is_here: &impl Fn(&str) -> bool) {
@@ -93,48 +110,4 @@ impl Caller {
         });
         Ok(ended.chain(current).collect())
     }
-
-    /// `None` for a lookup of an earlier pod. A name from one of the pod's Secrets is removed.
-    async fn of_current_pod(
-        &self,
-        mut lookup: FailedLookup,
-    ) -> Result<Option<FailedLookup>, Status> {
-        let storage = &self.registry.storage;
-        let Some(pod) = storage.lookup(&PODS, &lookup.namespace, &lookup.pod).await? else {
-            return Ok(None);
-        };
-        let pod: Pod = pod.object.parse().map_err(Status::internal)?;
-        let age = pod.metadata.creation_timestamp.map(|at| at.elapsed_at(SystemTime::now()));
-        if pod.spec.node_name != lookup.node
-            || age.unwrap_or_default().as_secs() < lookup.age_seconds
-        {
-            return Ok(None);
-        }
-        for (_, name) in references(&pod).iter().filter(|(kind, _)| *kind == Referenced::Secret) {
-            let Some(secret) = storage.lookup(&SECRETS, &lookup.namespace, name).await? else {
-                continue;
-            };
-            if let Some(key) = key_with(&secret.parse()?, &lookup.name) {
-                (lookup.name, lookup.secret_key) = (String::new(), format!("{name}/{key}"));
-                break;
-            }
-        }
-        Ok(Some(lookup))
-    }
-}
-
-/// The key of a Secret whose value has the host name, or is one of its labels.
-fn key_with<'a>(secret: &'a Value, host: &str) -> Option<&'a str> {
-    let overlaps = |encoded: &Value| {
-        let bytes = STANDARD.decode(encoded.as_str().unwrap_or_default()).unwrap_or_default();
-        let value = String::from_utf8_lossy(&bytes).trim().to_lowercase();
-        let is_word = |(at, _): (usize, &str)| {
-            !value[..at].ends_with(char::is_alphanumeric)
-                && !value[at + host.len()..].starts_with(char::is_alphanumeric)
-        };
-        value.match_indices(host).any(is_word)
-            || host.split('.').any(|label| label == value)
-            || (value.len() >= 6 && host.contains(&value))
-    };
-    secret["data"].as_object()?.iter().find(|(_, value)| overlaps(value)).map(|(key, _)| &**key)
 }

@@ -163,6 +163,39 @@ async fn a_user_sees_only_what_they_may_get_and_nothing_of_an_earlier_namespace(
 }
 
 #[tokio::test]
+async fn a_permission_for_one_name_does_not_cover_an_earlier_object_of_that_name() {
+    let server = Server::with(config()).await;
+    let rule = json!({"apiGroups": [""], "resources": ["configmaps", "pods/log"], "resourceNames": ["home"], "verbs": ["get"]});
+    let bob = let_read(&server, "default", "bob", rule).await;
+    let home = one(&CONFIG_MAPS, "home");
+    server.config_map("home", "of ann").await;
+    server.delete(&home).await.unwrap();
+    assert_eq!(read(&bob, home.clone()).await.len(), 2);
+
+    // What a controller creates has no record.
+    let controller =
+        server.core.as_user(User::new("system:kube-controller-manager", &["system:masters"]));
+    let new = config_map("home", "of bob").to_string().into();
+    let all = Target::all(&CONFIG_MAPS, "default");
+    controller.create(&all, new, &WriteOptions::default()).await.unwrap();
+    assert_eq!(read(&bob, home.clone()).await, []);
+    server.delete(&home).await.unwrap();
+    assert_eq!(lines(&bob, namespace("default")).await, ["admin delete configmaps/home"]);
+    assert_eq!(read(&server.api, home).await.len(), 3);
+
+    let pod = one(&PODS, "home");
+    server.pod("home").await;
+    server.bind("home", "n1").await.unwrap();
+    let now = DeleteOptions { grace_period_seconds: Some(0), ..DeleteOptions::default() };
+    server.api.delete(&pod, &now).await.unwrap();
+    let log = pod.subresource("lastlog");
+    bob.get(&log).await.unwrap();
+    server.pod("home").await;
+    assert_eq!(bob.get(&log).await.unwrap_err().code, 404);
+    server.api.get(&log).await.unwrap();
+}
+
+#[tokio::test]
 async fn it_has_who_ended_a_pod_and_how_its_containers_exited() {
     let server = Server::with(config()).await;
     let web = one(&PODS, "web");

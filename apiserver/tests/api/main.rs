@@ -48,6 +48,7 @@ mod proxy;
 mod quotas;
 mod raw_http;
 mod reads;
+mod records;
 mod rest;
 mod service_cidrs;
 mod services;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http::{Request, Response};
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -16,8 +16,8 @@ use skiff_apiserver::Config;
 use skiff_kit::pki::{self, Ca, LEAF_LIFETIME};
 use skiff_kit::tls::{ClientAuth, client_config, server_config};
 use skiff_proto::grpc::api::PortForwardOutput;
-use skiff_proto::grpc::node::NodePortForwardInput;
 use skiff_proto::grpc::node::node_port_forward_input::Input;
+use skiff_proto::grpc::node::{NodePortForwardInput, NodeTraceRequest, NodeTraceResponse};
 use skiff_proto::resource::{NODES, PODS};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -32,7 +32,8 @@ use crate::support::one;
 
 pub const POD_IP: &str = "192.0.2.7";
 
-/// Responds to the requests for pods, and for the kubelet's own pages.
+/// Responds to the requests for pods, and for the kubelet's own pages. For a trace, the body is
+/// the JSON of its result.
 pub type Handler = fn(&Request<Incoming>) -> Response<Full<Bytes>>;
 
 /// Starts an API server that has the node `n1`, and the pod `web` on it.
@@ -75,6 +76,15 @@ async fn respond(
     request: Request<Incoming>,
     handler: Handler,
 ) -> Result<Response<Body>, Infallible> {
+    if request.uri().path().ends_with("/Trace") {
+        let json = handler(&request).into_body().collect().await?.to_bytes();
+        let trace = tower::service_fn(move |_: tonic::Request<NodeTraceRequest>| {
+            let response = tonic::Response::new(NodeTraceResponse { json: json.clone() });
+            std::future::ready(Ok::<_, tonic::Status>(response))
+        });
+        let codec = ProstCodec::<NodeTraceResponse, NodeTraceRequest>::default();
+        return Ok(tonic::server::Grpc::new(codec).unary(trace, request).await);
+    }
     if !request.uri().path().ends_with("/PortForward") {
         return Ok(handler(&request).map(Body::new));
     }

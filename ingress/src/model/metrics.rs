@@ -53,6 +53,8 @@ const GATEWAY: Families = Families {
 /// Of one Ingress or route.
 #[derive(Debug, Default)]
 pub struct Counts {
+    /// Another object of the same name starts with new counts.
+    uid: String,
     /// By the status' first digit, from 1 to 5.
     answers: [AtomicU64; 5],
     /// Not yet added up; the last is for those that took longer than all bounds.
@@ -183,17 +185,25 @@ pub struct Metrics {
     certificate_ends: Mutex<BTreeMap<Arc<str>, SystemTime>>,
 }
 
+/// Replaces the counts if they are those of an earlier object, whose deletion was not seen.
+fn of_object(counts: &mut Arc<Counts>, uid: &str) -> Arc<Counts> {
+    if counts.uid != uid {
+        *counts = Arc::new(Counts { uid: uid.to_owned(), ..Counts::default() });
+    }
+    counts.clone()
+}
+
 impl Metrics {
-    pub fn of(&self, ingress: &Arc<ObjectKey>) -> Arc<Counts> {
-        self.all.lock().entry(ingress.clone()).or_default().clone()
+    pub fn of(&self, ingress: &Arc<ObjectKey>, uid: &str) -> Arc<Counts> {
+        of_object(self.all.lock().entry(ingress.clone()).or_default(), uid)
     }
 
     pub fn forget(&self, ingress: &ObjectKey) {
         self.all.lock().remove(ingress);
     }
 
-    pub fn of_route(&self, route: &Arc<RouteId>) -> Arc<Counts> {
-        self.routes.lock().entry(route.clone()).or_default().clone()
+    pub fn of_route(&self, route: &Arc<RouteId>, uid: &str) -> Arc<Counts> {
+        of_object(self.routes.lock().entry(route.clone()).or_default(), uid)
     }
 
     pub fn forget_route(&self, route: &RouteId) {
@@ -303,10 +313,10 @@ mod tests {
     fn what_is_counted_is_shown_and_forgotten_with_its_ingress() {
         let metrics = Metrics::default();
         let web = Arc::new(ObjectKey::new("shop", "web"));
-        let counts = metrics.of(&web);
+        let counts = metrics.of(&web, "1");
         counts.answered(StatusCode::OK, Duration::from_millis(7), 10);
         counts.answered(StatusCode::OK, Duration::from_secs(60), 0);
-        metrics.of(&web).answered(StatusCode::NOT_FOUND, Duration::from_millis(5), 2);
+        metrics.of(&web, "1").answered(StatusCode::NOT_FOUND, Duration::from_millis(5), 2);
         counts.upstream_failed();
         let end = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
         metrics.set_certificate_end(&"a.example".into(), Some(end));
@@ -331,5 +341,20 @@ mod tests {
         }
         metrics.forget(&web);
         assert!(!metrics.render().contains(labels));
+    }
+
+    #[test]
+    fn each_object_has_its_own_responses_also_under_an_earlier_ones_name() {
+        let metrics = Metrics::default();
+        let respond = |namespace: &str, name: &str, uid: &str| {
+            let counts = metrics.of(&Arc::new(ObjectKey::new(namespace, name)), uid);
+            counts.answered(StatusCode::OK, Duration::ZERO, 0);
+        };
+        let requests = || Vec::from_iter(metrics.responses("shop").iter().map(|of| of.requests));
+        (0..3).for_each(|_| respond("shop", "web", "1"));
+        (0..2000).for_each(|number| respond("bank", &number.to_string(), "2"));
+        assert_eq!(requests(), [3]);
+        respond("shop", "web", "3");
+        assert_eq!(requests(), [1]);
     }
 }

@@ -113,10 +113,13 @@ model! {
     FailedLookup {
         namespace: String,
         pod: String,
+        /// Empty from a node of an earlier release.
+        pod_uid: String,
         node: String,
-        /// Empty if it is a part of a Secret's value.
+        /// Empty if it is, or may be, a part of a Secret's value.
         name: String,
-        /// The Secret and the key that have the name: `db/url`.
+        /// The Secret and the key that have the name: `db/url`. The key is `ANY_KEY` if the name
+        /// only may have come from that Secret.
         secret_key: String,
         /// True if no upstream server has responded, and false if the name does not exist.
         server_failure: bool,
@@ -189,6 +192,10 @@ impl Change {
     pub const END: &str = "end";
     /// The user made more changes at once than the server records.
     pub const OMITTED: &str = "omitted";
+}
+
+impl FailedLookup {
+    pub const ANY_KEY: &str = "*";
 }
 
 impl Records {

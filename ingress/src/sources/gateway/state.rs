@@ -255,7 +255,8 @@ impl Gateways {
         mut listeners: BTreeSet<ListenerId>,
         context: &mut Context<'_>,
     ) -> Translated {
-        let (source, counts) = (Arc::new(id.key.clone()), context.metrics.of_route(id));
+        let source = Arc::new(id.key.clone());
+        let counts = context.metrics.of_route(id, &route.metadata.uid);
         let (references, policies, plain) = (&self.references, &self.policies, &self.plain);
         let mut translate = |settings: ListenerSettings| {
             let (source, counts, translated) =

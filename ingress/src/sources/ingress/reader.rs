@@ -58,7 +58,7 @@ impl<'r> Reader<'r> {
         let annotations = &ingress.metadata.annotations;
         let (policy, mut faults) = Policy::read(&router.plain, annotations);
         let policy = if policy == *router.plain { router.plain.clone() } else { Arc::new(policy) };
-        let counts = router.metrics.of(&key);
+        let counts = router.metrics.of(&key, &ingress.metadata.uid);
         let role = if annotations::is_canary(annotations) { Role::Canary } else { Role::Main };
         let (claims, told, patterns, patterns_bytes, twin_ranges) = Default::default();
         let mut reader = Self {

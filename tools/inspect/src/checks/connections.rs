@@ -151,6 +151,13 @@ fn unresolved(facts: Facts<'_>, pod: &Value, lookup: &FailedLookup) -> Finding {
     let seen =
         format!("{} queries have failed, the latest {}.", lookup.queries, ago(lookup.age_seconds));
     if let Some((secret, key)) = lookup.secret_key.split_once('/') {
+        if key == FailedLookup::ANY_KEY {
+            let summary = format!("cannot resolve a host name that may be from Secret {secret}");
+            let hidden = "The name is hidden, because it resembles one of the Secret's values, or the Secret was written or deleted after the pod was created.";
+            return Cause::Unresolved.at(pod, summary).evidence([&*seen, hidden]).fix(
+                "If you have corrected the Secret, replace the pod. Otherwise look for the name in the pod's log.",
+            );
+        }
         let summary = format!("cannot resolve the host name in the key {key} of Secret {secret}");
         let finding = Cause::Unresolved.at(pod, summary).evidence([seen]);
         let services = join(facts.each(&SERVICES, here).map(name));
