@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -18,11 +19,13 @@ use skiff_proto::grpc::node::tunnel_client::TunnelClient;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
+use tonic::Streaming;
 
 use super::guard::Guard;
 
 /// After a break of the network no attempt from before it holds up the next one for longer.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(3);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_millis(200);
 const LAST_RETRY: Duration = Duration::from_secs(2);
 
@@ -126,9 +129,30 @@ async fn taken(channel: &Channel) -> Result<Link, Status> {
     let mut input = TunnelClient::new(channel.clone()).open(pieces).await?.into_inner();
     let first = input.message().await?;
     let first = first.ok_or_else(|| Status::unavailable("the server is shutting down"))?;
-    let input = futures_util::stream::iter([Ok(first)]).chain(input);
+    let mut input = Lingering(Some(input));
+    let rest = futures_util::stream::poll_fn(move |context| input.poll_next(context));
+    let input = futures_util::stream::iter([Ok(first)]).chain(rest);
     let input = input.map(|piece| piece.map(|piece| piece.data).map_err(io::Error::other));
     Ok(Link::through(input, output, |data| TunnelBytes { data }))
+}
+
+/// What the server sends through a tunnel. Dropping that stream would cancel the call, and discard
+/// the kubelet's last bytes. So it stays open until the server has read them and closes it.
+struct Lingering(Option<Streaming<TunnelBytes>>);
+
+impl Lingering {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<tonic::Result<TunnelBytes>>> {
+        self.0.as_mut().map_or(Poll::Ready(None), |input| input.poll_next_unpin(context))
+    }
+}
+
+impl Drop for Lingering {
+    fn drop(&mut self) {
+        let Some(mut input) = self.0.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let drain = async move { while let Ok(Some(_)) = input.message().await {} };
+        runtime.spawn(async move { tokio::time::timeout(LINGER_TIMEOUT, drain).await });
+    }
 }
 
 #[cfg(test)]
