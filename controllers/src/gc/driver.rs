@@ -10,7 +10,7 @@ use skiff_proto::{Object, OwnerReference};
 
 use super::plan::{self, Action, Observed, Owner};
 use crate::context::Context;
-use crate::graph::{FOREGROUND, Feed, ORPHAN, OwnerState, Uid};
+use crate::graph::{FOREGROUND, Feed, ORPHAN, OwnerState, Suspect, Uid};
 use crate::ownership;
 use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer, remove_finalizer};
@@ -86,7 +86,7 @@ impl GarbageCollector {
                 let edit = |value: &mut Value| remove_finalizer(value, finalizer);
                 self.writer.update(&target.resource, live, edit).await?;
             }
-            Action::LookAt(uids) => uids.into_iter().for_each(|uid| self.feed.suspects.add(uid)),
+            Action::LookAt(uids) => self.feed.suspect(uids),
             Action::DropOwners(uids) => {
                 let edit = |v: &mut Value| uids.iter().for_each(|uid| ownership::release(v, uid));
                 self.writer.update(&target.resource, live, edit).await?;
@@ -127,9 +127,9 @@ fn unblock(object: &mut Value, owner_uid: &str) {
 }
 
 impl Reconcile for GarbageCollector {
-    type Key = Uid;
+    type Key = Suspect;
 
-    async fn reconcile(&self, uid: &Uid) -> Result<Activation> {
+    async fn reconcile(&self, Suspect { uid, .. }: &Suspect) -> Result<Activation> {
         let Some((target, live)) = self.live(uid).await? else {
             return Ok(Activation::default());
         };

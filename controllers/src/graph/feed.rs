@@ -43,10 +43,23 @@ pub async fn discover(api: &dyn Api) -> Vec<ResourceInfo> {
     }
 }
 
+/// An object that the garbage collector must look at.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Suspect {
+    namespace: String,
+    pub uid: Uid,
+}
+
+impl Display for Suspect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.uid.fmt(f)
+    }
+}
+
 pub struct Feed {
     graph: Mutex<Graph>,
-    /// Uids to look at, for the garbage collector.
-    pub suspects: Arc<Queue<Uid>>,
+    /// For the garbage collector. Namespaces take turns.
+    pub suspects: Arc<Queue<Suspect>>,
     /// Namespaces to look at, for their removal.
     pub namespaces: Arc<Queue<ObjectKey>>,
     /// Namespaces where something has gone, for their quotas.
@@ -79,7 +92,7 @@ impl Feed {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             graph: Mutex::default(),
-            suspects: Queue::new(),
+            suspects: Queue::by_tenant(|suspect: &Suspect| suspect.namespace.as_str()),
             namespaces: Queue::new(),
             relieved: Queue::new(),
             table: Mutex::default(),
@@ -284,17 +297,27 @@ impl Feed {
         *self.unsynced.borrow() == 0
     }
 
+    /// Queues objects for the garbage collector. It can do nothing for one that the graph lacks.
+    pub fn suspect(&self, uids: impl IntoIterator<Item = Uid>) {
+        for uid in uids {
+            let namespace = self.graph().node(&uid).map(|node| node.key.namespace.clone());
+            if let Some(namespace) = namespace {
+                self.suspects.add(Suspect { namespace, uid });
+            }
+        }
+    }
+
     fn suspect_all(&self) {
         if self.is_synced() {
             let suspects = self.graph().suspects();
-            suspects.into_iter().for_each(|uid| self.suspects.add(uid));
+            self.suspect(suspects);
         }
     }
 
     fn wake(&self, effects: Effects) {
         // Before all lists are in, every owner listed late would look as if it were gone.
         if self.is_synced() {
-            effects.suspects.into_iter().for_each(|uid| self.suspects.add(uid));
+            self.suspect(effects.suspects);
         }
         for namespace in effects.emptied {
             self.namespaces.add(ObjectKey::new("", namespace));
@@ -334,4 +357,28 @@ fn selection(resource: &Resource) -> ListOptions {
     const NOT_OF_SERVICES: &str = "ipaddress.kubernetes.io/managed-by!=ipallocator.k8s.io";
     let labels = if *resource == IP_ADDRESSES { NOT_OF_SERVICES } else { "" };
     ListOptions { labels: Selector::parse(labels).unwrap_or_default(), ..ListOptions::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn many_dependents_of_one_namespace_delay_another_by_one() {
+        let feed = Feed::new();
+        let orphans = (0..100).map(|number| ("flood", number)).chain([("shop", 100)]);
+        for (namespace, number) in orphans {
+            let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "gone", "uid": "gone"});
+            let metadata = json!({"namespace": namespace, "name": format!("c-{number}"),
+                "uid": format!("uid-{number}"), "ownerReferences": [owner]});
+            let json = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+            let object = Object::from_json(json.to_string().into()).expect("an object");
+            let effects = feed.graph().upsert(object.uid(), Node::of(0, &object));
+            feed.wake(effects);
+        }
+        assert_eq!(feed.suspects.get().await.namespace, "flood");
+        assert_eq!(feed.suspects.get().await.namespace, "shop");
+    }
 }

@@ -5,6 +5,6 @@ mod feed;
 mod owners;
 mod table;
 
-pub use feed::{Feed, discover};
+pub use feed::{Feed, Suspect, discover};
 pub use owners::{Dependent, FOREGROUND, ORPHAN, OwnerState, Uid};
 pub use table::preferred;
