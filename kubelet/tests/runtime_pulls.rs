@@ -270,3 +270,30 @@ async fn a_misbehaving_registry_fails_only_its_own_pull() {
 
     strict.pull(&name, None).await.expect("an ordinary image is within the limits");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_registry_does_not_delay_the_same_layer_from_another() {
+    let host = host().await;
+    let stalled = Registry::start(None).await;
+    let healthy = Registry::start(None).await;
+    let pull = PullOptions { stall_timeout: Duration::from_secs(3600), ..Default::default() };
+    let runtime = Containerd::connect(Config { pull, ..Host::config(&host.dir) }).await;
+    let runtime = runtime.expect("a connection");
+    let image = blobs("common");
+    let base = &image[0].0;
+    let stalled_name = serve(&stalled, "v1", &image);
+    stalled.fault(base, usize::MAX, Fault::Stall);
+
+    let healthy_pull = async {
+        while !stalled.take_requests().iter().any(|line| line.contains(base)) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        runtime.pull(&serve(&healthy, "v1", &image), None).await
+    };
+    tokio::select! {
+        result = runtime.pull(&stalled_name, None) => panic!("the stalled pull ended: {result:?}"),
+        result = tokio::time::timeout(Duration::from_secs(120), healthy_pull) => {
+            result.expect("it waits for the stalled registry").expect("pulled");
+        }
+    }
+}

@@ -173,14 +173,17 @@ impl Writer {
         Self::open_ingest(connection, lease, unique("ingest"), expected).await
     }
 
-    /// Continues at `offset()` if an earlier download of this blob was interrupted.
+    /// Continues at `offset()` if an earlier download of this blob from this registry was interrupted.
+    /// The bytes of another registry may be wrong.
     pub async fn resume(
         connection: &Connection,
         lease: &Lease,
+        registry: &str,
         digest: &str,
         size: i64,
     ) -> Result<Writer, Status> {
-        let (name, expected) = (format!("skiff-{digest}-{size}"), Some((digest, size)));
+        let name = format!("skiff-{digest}-{size}-{registry}");
+        let expected = Some((digest, size));
         match Self::open_ingest(connection, lease, name, expected).await {
             // Another process is writing it.
             Err(status) if status.code() == Code::Unavailable => {

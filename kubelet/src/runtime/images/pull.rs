@@ -283,6 +283,7 @@ impl Images {
             Ok::<_, TransferError>(feed)
         };
         let source = unpack::Source {
+            registry: registry.domain(),
             fetch: &|at, feed| download(at, feed).boxed(),
             on_unpacked: &|at| progress.send_modify(|all| all.layers[at].unpacked = true),
             allowance_bytes: Some(self.pull_settings.options.unpack_allowance_bytes),

@@ -32,6 +32,8 @@ const SCRATCH: &str = "unpack";
 
 /// Where an image's layers come from. The callbacks get a layer's index.
 pub(super) struct Source<'a, E> {
+    /// Empty if the blobs are on the node already.
+    pub registry: &'a str,
     /// Returns once containerd has the layer's blob.
     pub fetch: &'a (dyn Fn(usize, Feed) -> BoxFuture<'a, Result<Feed, E>> + Sync),
     pub on_unpacked: &'a (dyn Fn(usize) + Sync),
@@ -42,7 +44,8 @@ pub(super) struct Source<'a, E> {
 pub(super) struct Unpacker {
     connection: Connection,
     snapshotter: String,
-    /// Two images with a layer in common unpack it once.
+    /// Two images of one registry with a layer in common unpack it once. The lock is held during the
+    /// download, so other registries must not share it.
     layers: KeyedMutex,
     store_dir: Option<PathBuf>,
 }
@@ -67,7 +70,7 @@ impl Unpacker {
         let Some(top) = image.chain_ids.last() else { return Ok(()) };
         if !self.has_snapshot(top).await? {
             let fetch = &|_, feed| async { Ok::<_, Status>(feed) }.boxed();
-            let source = Source { fetch, on_unpacked: &|_| {}, allowance_bytes };
+            let source = Source { registry: "", fetch, on_unpacked: &|_| {}, allowance_bytes };
             self.unpack_from(image, lease, &source).await?;
         }
         // The image's record comes next. Its blobs may be new even if none of its layers is.
@@ -99,7 +102,8 @@ impl Unpacker {
             (0..image.layers.len()).map(|_| oneshot::channel()).unzip();
         let stage = |(at, done, slot): (usize, oneshot::Sender<_>, _)| async move {
             let (chain_id, fetch) = (&image.chain_ids[at], |feed| (source.fetch)(at, feed));
-            let only = self.layers.lock(&format!("{} {chain_id}", image.layers[at].digest)).await;
+            let layer = format!("{} {} {chain_id}", source.registry, image.layers[at].digest);
+            let only = self.layers.lock(&layer).await;
             let staged = match (workspace, self.has_snapshot(chain_id).await) {
                 (Some(workspace), Ok(false)) => workspace.stage(image, at, fetch).await,
                 _ => fetch(Feed::default()).await.map(|_| None),

@@ -30,7 +30,8 @@ type Report<'a> = &'a (dyn Fn(u64) + Sync);
 pub(in crate::runtime::images) struct Downloader<'a> {
     pub connection: &'a Connection,
     pub lease: &'a Lease,
-    /// By digest, so that images with a common layer download it once.
+    /// By registry and digest, so that images with a common layer download it once. Any registry can
+    /// name any digest, so a download never waits for another registry.
     pub locks: &'a KeyedMutex,
     pub content_dir: Option<PathBuf>,
     pub registry: &'a Registry<'a>,
@@ -48,7 +49,7 @@ impl Downloader<'_> {
         report: Report<'_>,
         feed: &mut Feed,
     ) -> Result<(), RegistryError> {
-        let _only = self.locks.lock(&blob.digest).await;
+        let _only = self.locks.lock(&format!("{} {}", self.registry.domain(), blob.digest)).await;
         let Some(cache) = &self.cache else { return self.fetch(blob, report, feed).await };
         let _first = cache.lock(blob).await;
         let check = if feed.is_read() { Check::Full } else { Check::Quick };
@@ -109,7 +110,9 @@ impl Downloader<'_> {
         feed: &mut Feed,
     ) -> Result<(), RegistryError> {
         // This also adds a blob that is already stored to the lease.
-        let writer = Writer::resume(self.connection, self.lease, &blob.digest, blob.size).await;
+        let domain = self.registry.domain();
+        let writer =
+            Writer::resume(self.connection, self.lease, domain, &blob.digest, blob.size).await;
         let mut writer = writer.map_err(|status| store_error(blob, status))?;
         let error = match self.copy(client, blob, &mut writer, report, feed).await {
             Err(error) => error,

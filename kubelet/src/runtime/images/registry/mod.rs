@@ -150,6 +150,11 @@ impl<'a> Registry<'a> {
         Self { reference, options, clients: clients.collect(), is_cluster_registry: false.into() }
     }
 
+    /// The registry in the image's name, whichever mirror serves it.
+    pub fn domain(&self) -> &str {
+        &self.reference.domain
+    }
+
     /// Identifies the credentials for all endpoints. Empty if there are none.
     pub fn credentials(&self) -> String {
         self.clients.iter().map(Client::credentials).collect()
