@@ -66,7 +66,7 @@ impl Command {
     /// True if its output differs in a local cluster.
     pub fn gives_advice(&self) -> bool {
         use skiff_cli::Verb::{Trace, Why};
-        matches!(self, Self::Status(_) | Self::Verb(Why(_) | Trace(_)))
+        matches!(self, Self::Status(_) | Self::Cert(_) | Self::Verb(Why(_) | Trace(_)))
     }
 
     /// True if the only API server that it calls is the one in the kubeconfig.
@@ -74,7 +74,7 @@ impl Command {
         match self {
             Self::Verb(verb) => !matches!(verb, skiff_cli::Verb::Migrate(_)),
             Self::Status(_) | Self::Demo(_) | Self::Simulate(_) | Self::Image(_) => true,
-            Self::Token(_) | Self::Volume(_) => true,
+            Self::Token(_) | Self::Volume(_) | Self::Cert(_) => true,
             _ => false,
         }
     }

@@ -22,7 +22,7 @@ use skiff_local::{demo, envtest, hints, local_cluster};
 use crate::command::{Cli, Command};
 use crate::config::ServerArgs;
 use crate::config::envtest::Asset;
-use crate::target::Target;
+use crate::target::{Denied, Target};
 
 #[global_allocator]
 static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
@@ -50,6 +50,7 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
+    target::check_namespace(line, &cli.global)?;
     line.check()?;
     keep_private(&cli.command);
     block_on(runtime(&cli.command)?, dispatch(cli, line))
@@ -127,6 +128,7 @@ async fn dispatch(mut cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
             return cluster.administer(nodes, line, cli.global.namespace.as_deref());
         }
     };
+    let denied = if local.is_none() { Denied::find(line, &cli.command) } else { None };
     if cli.command.gives_advice() {
         cli.global.local = hints::describe(&cli.global);
     }
@@ -159,7 +161,8 @@ async fn dispatch(mut cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
         }
         Command::Kubeconfig(mut args) => {
             if let Some(cluster) = local {
-                args = args.for_cluster(cluster.data_dir(), cluster.spec.api_url());
+                let url = cluster.spec.api_url();
+                args = args.for_cluster(cluster.data_dir(), url, &cluster.context_name());
             }
             admin::user::run(&cli.global, args)
         }
@@ -168,8 +171,9 @@ async fn dispatch(mut cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
         Command::Envtest(args) => envtest::install(&args),
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
     };
-    outcome.map_err(|error| match &client {
-        Some(global) => hints::explain_failure(global, error),
-        None => run::address::restart_if_moved(error),
+    outcome.map_err(|error| match (&denied, &client) {
+        (Some(denied), _) => denied.explain(error),
+        (None, Some(global)) => hints::explain_failure(global, error),
+        (None, None) => run::address::restart_if_moved(error),
     })
 }

@@ -193,7 +193,7 @@ impl Authorities for Rotator {
                 Some(self.begin(exchange.as_ref()).map_err(Status::internal)?)
             }
             (Asked::Finish, None) => {
-                let why = "no CA rotation is in progress: start one with `skiff cert rotate-ca`";
+                let why = "no CA rotation is in progress: to start one, remove --finish";
                 return Err(Status::bad_request(why));
             }
             (Asked::Finish, Some(exchange)) => {

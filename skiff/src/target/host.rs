@@ -24,6 +24,12 @@ pub fn installation() -> Option<PathBuf> {
     dirs.find(|dir| is_data_dir(dir) && access(dir.as_path(), AccessFlags::W_OK).is_ok())
 }
 
+/// The flag that selects this host's node.
+pub fn data_dir_flag() -> Flag {
+    let dir = installation().unwrap_or_else(|| DATA_DIR.into());
+    Flag::new("--data-dir", &dir.to_string_lossy())
+}
+
 /// The first flag that chooses another cluster than that of the node in `data_dir`.
 pub fn conflict(flags: &Global, data_dir: &Path) -> anyhow::Result<Option<Flag>> {
     let mut flags = flags.clone();

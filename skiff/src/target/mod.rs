@@ -3,23 +3,25 @@
 //! A flag such as `--data-dir` decides. Without one, the context does. A flag that chooses any other
 //! cluster is rejected or reported, because these commands cannot reach it.
 
+mod access;
 mod host;
+mod issuer;
 mod scope;
 
 use std::path::PathBuf;
 
 use anyhow::bail;
 use skiff_admin::node_dirs;
-use skiff_cli::global_flags::{IMPERSONATION, TIMEOUT, TLS, TOKENS};
+use skiff_cli::global_flags::{IMPERSONATION, TIMEOUT, TLS, TOKENS, Verdict};
 use skiff_cli::kubeconfig::selection::{self, Flag};
 use skiff_cli::kubeconfig::{Files, entry};
 use skiff_cli::manifest::text;
 use skiff_cli::out::tell;
 use skiff_cli::{CommandLine, Global};
-use skiff_cluster::directories::DATA_DIR;
 use skiff_command::quote;
 use skiff_local::local_cluster::{Cluster, Nodes, record_administered_node};
 
+pub use self::access::Denied;
 use self::scope::{Alternative, InLocalCluster, Scope};
 use crate::command::Command;
 
@@ -38,6 +40,10 @@ pub fn choose(line: &CommandLine, global: &Global, command: &Command) -> anyhow:
     let flags = selection_flags(line, global);
     let has_location = scope::has_location(line);
     let local = if has_location { None } else { Cluster::current(&flags) };
+    let is_issuing = line.path == "kubeconfig";
+    if is_issuing {
+        issuer::check_context(line, global, &flags, local.as_ref())?;
+    }
     match (scope, local) {
         (Scope::Api, _) => check_directories(line, &flags, command).map(|()| Target::Given),
         (Scope::HostAndApi, None) => Ok(Target::Given),
@@ -51,9 +57,42 @@ pub fn choose(line: &CommandLine, global: &Global, command: &Command) -> anyhow:
         }
         (Scope::Files | Scope::Node(_), None) => {
             check_without_api(line)?;
-            check_selection(line, &flags, command, scope).map(|()| Target::Given)
+            check_selection(line, &flags, command, scope)?;
+            if is_issuing && global.context.is_some() {
+                let data_dir = data_dir(line, command)?;
+                tell(format_args!("Using the cluster of the server in {}\n", data_dir.display()));
+            }
+            Ok(Target::Given)
         }
     }
+}
+
+/// Rejects or reports an unused `-n` that names another local cluster, as it would for kind.
+pub fn check_namespace(line: &CommandLine, global: &Global) -> anyhow::Result<()> {
+    // Scripts pass `-n default` as a namespace.
+    let Some(name) = global.namespace.as_deref().filter(|name| *name != "default") else {
+        return Ok(());
+    };
+    let is_used = match line.path.as_str() {
+        "kubeconfig" => line.has("merge"),
+        "demo" => name == skiff_local::demo::NAMESPACE,
+        _ => line.usage.verdict("namespace") == Verdict::Accept,
+    };
+    let has_cluster =
+        line.usage.verdict("context") == Verdict::Accept && !line.path.starts_with("config ");
+    if is_used || !has_cluster || skiff_cli::program() == "kubectl" {
+        return Ok(());
+    }
+    let Some(meant) = Cluster::named(name) else { return Ok(()) };
+    let flags = selection_flags(line, global);
+    let is_for_host = matches!(scope::of(line), Some(Scope::Node(_))) && scope::has_location(line);
+    if !is_for_host && Cluster::current(&flags).is_some_and(|target| target.name == name) {
+        return Ok(());
+    }
+    let problem = format!("--namespace {name} does not select the local cluster {name}");
+    let selector = meant.selector(&flags, "--context");
+    let advice = format!("Remove --namespace, and for that cluster use {selector}");
+    line.report_other_target(&problem, &advice)
 }
 
 fn check_without_api(line: &CommandLine) -> anyhow::Result<()> {
@@ -80,21 +119,7 @@ fn selection_flags(line: &CommandLine, global: &Global) -> Global {
                 flags.server = None;
             }
         }
-        "kubeconfig" => {
-            flags.server = None;
-            flags.user = None;
-            // `--context` names the new context, unless a cluster is known by that name.
-            let config = Files::load(&flags).map(|files| files.merged()).unwrap_or_default();
-            let is_new = |name: &mut String| entry(&config, "contexts", name).is_none();
-            flags.context.take_if(is_new);
-            let is_replaced = line.has("merge") && Cluster::current(&flags).is_none();
-            if is_replaced || line.has("data_dir") || line.has("overwrite") {
-                flags.context = None;
-            }
-            if line.has("merge") && flags.context.is_none() {
-                flags.kubeconfig = None;
-            }
-        }
+        "kubeconfig" => issuer::keep_selection(line, &mut flags),
         _ => {}
     }
     flags
@@ -122,6 +147,13 @@ fn check_selection(
     let Some(flag) = host::conflict(flags, &data_dir)? else { return Ok(()) };
     let Flag { name, .. } = &flag;
     let path = &line.path;
+    if let Some((problem, for_local)) = missing_entry(flags, &flag)? {
+        let advice = match scope {
+            Scope::Files => format!("Remove {name}"),
+            _ => format!("{for_local}For this host, remove {name}"),
+        };
+        return line.report_other_target(&problem, &advice);
+    }
     if scope == Scope::Files {
         let problem = format!("`skiff {path}` acts on its arguments, not on the cluster of {flag}");
         return line.report_other_target(&problem, &format!("Remove {name}"));
@@ -139,6 +171,26 @@ fn check_selection(
         &problem,
         &format!("For this host, remove {name}. For that cluster, {other}"),
     )
+}
+
+/// If the kubeconfig does not have what `flag` names: that problem, and a sentence about the local
+/// cluster that it may mean, or an empty one.
+fn missing_entry(flags: &Global, flag: &Flag) -> anyhow::Result<Option<(String, String)>> {
+    let list = match flag.name {
+        "--context" => "contexts",
+        "--cluster" => "clusters",
+        _ => return Ok(None),
+    };
+    let files = Files::load(flags)?;
+    if entry(&files.merged(), list, &flag.value).is_some() {
+        return Ok(None);
+    }
+    let problem = format!("{flag} does not exist in {}", files.shown());
+    let for_local = Cluster::meant_by(&flag.value).map(|cluster| {
+        let selector = cluster.selector(flags, "--context");
+        format!("For the local cluster {}, use {selector}. ", cluster.name)
+    });
+    Ok(Some((problem, for_local.unwrap_or_default())))
 }
 
 /// For a command that calls the API.
@@ -170,11 +222,10 @@ fn in_local_cluster(
         let problem = format!("{flag} does not belong to the local cluster {name}");
         line.report_other_target(&problem, &format!("Remove {}", flag.name))?;
     }
-    let installation = host::installation();
-    let host_dir = installation.clone().unwrap_or_else(|| DATA_DIR.into());
-    let mut for_host =
-        format!("For this host, add --data-dir {}", quote(&host_dir.to_string_lossy()));
-    let is_explicit = selection::is_explicit(flags);
+    let mut for_host = format!("For this host, add {}", host::data_dir_flag());
+    // With `--merge`, `--kubeconfig` is also the file to which the host's cluster would be added.
+    let kubeconfig = flags.kubeconfig.clone().filter(|_| !line.has("merge"));
+    let is_explicit = selection::is_explicit(&Global { kubeconfig, ..flags.clone() });
     if is_explicit {
         for_host += ", and remove the flags that choose a cluster";
     }
@@ -184,12 +235,17 @@ fn in_local_cluster(
             describe(alternative, &cluster, flags)?
         );
     }
-    if installation.is_some() && !is_explicit {
+    if host::installation().is_some() && !is_explicit {
         if line.usage.changes {
+            // The command may already have a `--context`, as the name of the new one.
+            let selector = if line.path == "kubeconfig" {
+                cluster.selector(flags, "--cluster")
+            } else {
+                format!("--context {}", quote(text(&config, &["current-context"])))
+            };
             bail!(
                 "the context is the local cluster {name}, and this host has a node of its own, so \
-                 nothing was changed. For the local cluster, add --context {}. {for_host}",
-                quote(text(&config, &["current-context"]))
+                 nothing was changed. For the local cluster, add {selector}. {for_host}"
             );
         }
         tell(format_args!("The context is the local cluster {name}. {for_host}\n"));

@@ -13,6 +13,7 @@ use rustls::pki_types::pem::PemObject;
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
+use skiff_client::grpc::Channel;
 use skiff_cluster::certificates::ADMIN;
 use skiff_cluster::claims;
 use skiff_kit::pki::signing::key_hash;
@@ -146,8 +147,49 @@ fn is_authority(path: &Path) -> bool {
     path.file_stem().is_some_and(|name| name.to_string_lossy().ends_with("ca"))
 }
 
+/// These calls are authenticated by the client certificate alone, so they cannot impersonate a user.
+fn join_client(global: &Global) -> anyhow::Result<JoinClient<Channel>> {
+    let caller = connect::who(global)?;
+    anyhow::ensure!(
+        !caller.said.headers().any(|(name, _)| name == "impersonate-user"),
+        "this command cannot act as another user, so nothing was changed: use a kubeconfig whose \
+         user has no `as` field"
+    );
+    Ok(JoinClient::new(caller.transport()?.channel()))
+}
+
+/// The command that writes new credentials to the context of a local cluster.
+fn update_context(global: &Global) -> Option<skiff_command::Command> {
+    global.local.as_ref().map(|local| skiff_command::cluster("start").arg(&local.name))
+}
+
+/// How a user whose certificates are revoked gets a new one.
+fn reissue_advice(global: &Global, user: &str) -> anyhow::Result<String> {
+    let Some(update) = update_context(global) else {
+        if user == ADMIN {
+            return Ok(
+                "run `skiff cert rotate` on a server of this cluster to write a new kubeconfig"
+                    .to_owned(),
+            );
+        }
+        let issue = skiff_command::host("kubeconfig").flag("--user", user);
+        return Ok(format!("run `{issue}` on a server of this cluster to issue a new one"));
+    };
+    // These commands use the cluster's files, and take no credentials.
+    let target = skiff_cli::printed::target(&Global {
+        kubeconfig: global.kubeconfig.clone(),
+        context: global.context.clone(),
+        cluster: global.cluster.clone(),
+        ..Global::default()
+    })?;
+    if user == ADMIN {
+        return Ok(format!("run `{}`, then `{update}`", target.admin("cert rotate")));
+    }
+    Ok(format!("run `{}` to issue a new one", target.admin("kubeconfig").flag("--user", user)))
+}
+
 async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
-    let mut servers = JoinClient::new(connect::channel(global)?);
+    let mut servers = join_client(global)?;
     let mut ask = async |step: Step, behind: Vec<String>| {
         let request = ChangeAuthoritiesRequest { step: step.into(), behind };
         let answer = servers.change_authorities(request).await;
@@ -168,6 +210,9 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
         print(format_args!(
             "only CA {signs} is trusted now: kubeconfigs and tokens from before the rotation are no longer valid\n"
         ));
+        if let Some(update) = update_context(global) {
+            tell(format_args!("To update the cluster's context, run `{update}`.\n"));
+        }
         return Ok(0);
     }
     let before = short(&state.before);
@@ -181,8 +226,12 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
     }
     let since = Timestamp::seconds(UNIX_EPOCH + Duration::from_secs(state.since.unsigned_abs()));
     print(format_args!("all servers and nodes have new certificates\n"));
+    let how = match update_context(global) {
+        Some(update) => format!("`{update}` updates the cluster's context"),
+        None => "`skiff kubeconfig` on a server".to_owned(),
+    };
     tell(format_args!(
-        "Replace kubeconfigs that were issued before {since} (`skiff kubeconfig` on a server), then run `{}`.\n",
+        "Replace kubeconfigs that were issued before {since} ({how}), then run `{}`.\n",
         skiff_command::admin("cert rotate-ca --finish")
     ));
     Ok(0)
@@ -239,24 +288,15 @@ async fn rotate(data_dir: &Path, run_dir: &Path) -> anyhow::Result<()> {
 }
 
 async fn revoke(global: &Global, users: &[String]) -> anyhow::Result<()> {
-    let mut servers = JoinClient::new(connect::channel(global)?);
+    let mut servers = join_client(global)?;
     for given in users {
         let node = given.strip_prefix("node/");
         let user = node.map_or_else(|| given.clone(), |name| format!("system:node:{name}"));
         let revoked = servers.revoke(RevokeRequest { user: user.clone() }).await;
         revoked.map_err(|status| explain(status.into()))?;
-        let mend = match (node, given.as_str()) {
-            (Some(_), _) => {
-                "the Node object is kept, and the node must rejoin with a token".to_owned()
-            }
-            // Of the server's own kubeconfig.
-            (None, ADMIN) => {
-                "run `skiff cert rotate` on a server to write a new kubeconfig".to_owned()
-            }
-            _ => {
-                let issue = skiff_command::host("kubeconfig").flag("--user", given);
-                format!("run `{issue}` on a server to issue a new one")
-            }
+        let mend = match node {
+            Some(_) => "the Node object is kept, and the node must rejoin with a token".to_owned(),
+            None => reissue_advice(global, given)?,
         };
         print(format_args!("certificates of {user} revoked: {mend}\n"));
     }

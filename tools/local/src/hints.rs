@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::anyhow;
 use skiff_cli::Global;
 use skiff_cli::connect::Lost;
+use skiff_cli::kubeconfig::{Files, entry};
 use skiff_client::grpc::ConnectError;
 use skiff_inspect::local::{LocalCluster, Machine, PublishedPort};
 use skiff_proto::Status;
@@ -53,8 +54,25 @@ pub fn describe(global: &Global) -> Option<Arc<LocalCluster>> {
     }))
 }
 
-/// Adds the remedy to an error that means that the API of a local cluster is down.
+/// The local cluster that `--context` probably means, if the kubeconfig has no such context.
+fn missing_context(global: &Global) -> Option<Cluster> {
+    let name = global.context.as_deref()?;
+    if entry(&Files::load(global).ok()?.merged(), "contexts", name).is_some() {
+        return None;
+    }
+    Cluster::meant_by(name)
+}
+
+/// Adds the remedy to an error that means that the client cannot reach a local cluster's API.
 pub fn explain_failure(global: &Global, error: anyhow::Error) -> anyhow::Error {
+    if let Some(cluster) = missing_context(global) {
+        return anyhow!(
+            "{}\nFor the local cluster {}, use {}",
+            skiff_cli::error_line(&error),
+            cluster.name,
+            cluster.selector(global, "--context")
+        );
+    }
     let is_lost = error.chain().any(|cause| {
         cause.is::<Lost>()
             || cause.is::<ConnectError>()
@@ -67,6 +85,13 @@ pub fn explain_failure(global: &Global, error: anyhow::Error) -> anyhow::Error {
     };
     let name = &cluster.name;
     let start = skiff_command::cluster("start").arg(name);
+    if cluster.is_running() && cluster.has_other_ca(global) {
+        return anyhow!(
+            "the kubeconfig does not have the current CA of the local cluster {name}. To update the \
+             context {}, run `{start}`. Other kubeconfigs of the cluster must be created again",
+            cluster.context_name()
+        );
+    }
     let remedy = match describe(global) {
         Some(local) if cluster.is_running() => local.heal(),
         _ => format!("The local cluster {name} is stopped. Run `{start}`."),

@@ -34,5 +34,13 @@ fails 'skiff cluster clone' skiff snapshot restore "$files/a b"
 fails 'skiff check --rootless' skiff check
 skiff config unset current-context
 prints '^server-1 ' skiff --context skiff-dev member list
+
+prints 'skiff .*--context skiff-dev kubeconfig --user jane' skiff --context skiff-dev cert revoke jane
+fails 'remove --finish' skiff --context skiff-dev cert rotate-ca --finish
+prints 'skiff cluster start dev' skiff --context skiff-dev cert rotate-ca
+prints 'skiff cluster start dev' skiff --context skiff-dev cert rotate-ca --finish
+eventually fails 'current CA .*skiff cluster start dev' skiff --context skiff-dev get nodes
+skiff cluster start dev
+prints '^agent-1 ' skiff get nodes
 skiff cluster delete --name dev
 eventually nothing_left

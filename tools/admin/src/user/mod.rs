@@ -54,8 +54,12 @@ pub struct KubeconfigArgs {
 }
 
 impl KubeconfigArgs {
-    /// For a cluster whose server keeps its data in `data_dir`, and is reached at `url`.
-    pub fn for_cluster(self, data_dir: PathBuf, url: String) -> Self {
+    /// For a cluster whose server keeps its data in `data_dir`, and is reached at `url`. `--merge`
+    /// never replaces `admin_context`: as the value of `--context`, it only selects the cluster.
+    pub fn for_cluster(mut self, data_dir: PathBuf, url: String, admin_context: &str) -> Self {
+        if self.merge {
+            self.context.take_if(|name| name == admin_context);
+        }
         Self { data_dir, server: self.server.or(Some(url)), ..self }
     }
 }

@@ -21,7 +21,7 @@ use request::Responses;
 
 use crate::local_cluster::{Cluster, Port, Protocol, subordinate};
 
-const NAMESPACE: &str = "skiff-demo";
+pub const NAMESPACE: &str = "skiff-demo";
 /// The name of the Deployment, the Service and the Ingress.
 const NAME: &str = "web";
 const HOST: &str = "web.skiff.test";

@@ -9,11 +9,13 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use skiff_admin::user::{merge, plan};
 use skiff_cli::Global;
-use skiff_cli::kubeconfig::{LISTS, edit, entry};
+use skiff_cli::kubeconfig::credentials::pem;
+use skiff_cli::kubeconfig::{Files, LISTS, edit, entry, selection};
 use skiff_client::RestApi;
 use skiff_client::grpc::Server;
 use skiff_client::kubeconfig::Kubeconfig;
 use skiff_cluster::directories::KUBECONFIG;
+use skiff_kit::pki::certificates;
 
 use super::spec::{API_PORT, NodeId};
 use super::state::{Cluster, create_private};
@@ -57,6 +59,18 @@ pub fn write_own(cluster: &Cluster) -> anyhow::Result<PathBuf> {
     server.url = format!("https://{}:{API_PORT}", cluster.spec.options.ipv4(NodeId::FIRST.byte()));
     fs::write(cluster.dir.join(FOR_AGENTS), Kubeconfig::single(&name(cluster), &server).text()?)?;
     Ok(path)
+}
+
+impl Cluster {
+    /// True if the client's kubeconfig has none of the cluster's CAs, as after a CA rotation.
+    pub(crate) fn has_other_ca(&self, global: &Global) -> bool {
+        let Ok(files) = Files::load(global) else { return false };
+        let Ok(server) = endpoint(self) else { return false };
+        let fields = selection::cluster(&files.merged(), global);
+        let trusted = pem(&fields, "certificate-authority").unwrap_or_default();
+        let own: Vec<_> = certificates(&server.ca_pem).collect();
+        !trusted.is_empty() && !certificates(&trusted).any(|ca| own.contains(&ca))
+    }
 }
 
 /// False if the user has given the name to another cluster.

@@ -224,7 +224,9 @@ fn stop_and_lock(dir: &Path) -> anyhow::Result<File> {
 pub fn delete(name: &str) -> anyhow::Result<()> {
     match remove(name)? {
         true => print(format_args!("Deleted the cluster {name}\n")),
-        false => tell(format_args!("The cluster {name} does not exist\n")),
+        false => {
+            tell(format_args!("The cluster {name} does not exist{}\n", state::context_hint(name)))
+        }
     }
     Ok(())
 }

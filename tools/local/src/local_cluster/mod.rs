@@ -13,6 +13,7 @@ mod control;
 mod create;
 mod lifecycle;
 mod listing;
+mod lookup;
 mod namespaces;
 mod node_id;
 mod nodes;
@@ -61,8 +62,10 @@ pub async fn run(global: &Global, line: &CommandLine, args: ClusterArgs) -> anyh
         Verb::Create { cluster_name, no_context, create } => {
             let Create { config, shape, boot } = *create;
             let config = config::load(config.as_deref(), shape)?;
-            let name = cluster_name.given().or(config.name.clone()).unwrap_or(DEFAULT_NAME.into());
-            selection.check_new(&name)?;
+            let given = cluster_name.given().or(config.name.clone());
+            let is_named = given.is_some();
+            let name = given.unwrap_or(DEFAULT_NAME.into());
+            selection.check_new(&name, is_named)?;
             create::create(
                 global,
                 &name,
@@ -73,7 +76,7 @@ pub async fn run(global: &Global, line: &CommandLine, args: ClusterArgs) -> anyh
             .await?;
         }
         Verb::Clone { source, name, ports, no_context, boot } => {
-            selection.check_new(&name)?;
+            selection.check_new(&name, true)?;
             let origin = Origin::Clone(Cluster::open(&source)?.into(), ports);
             create::create(global, &name, &origin, &boot, kubeconfig(no_context)?).await?;
         }

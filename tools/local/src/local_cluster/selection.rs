@@ -7,6 +7,7 @@ use serde_json::Value;
 use skiff_cli::kubeconfig::selection::{self, Flag};
 use skiff_cli::kubeconfig::{Files, entry};
 use skiff_cli::manifest::text;
+use skiff_cli::out::tell;
 use skiff_cli::{CommandLine, Global};
 
 use super::args::{DEFAULT_NAME, Name};
@@ -18,27 +19,48 @@ pub struct Selection<'a> {
     pub line: &'a CommandLine,
 }
 
+/// Where the name of the cluster comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Argument,
+    /// The context, if that is a local cluster's.
+    Context,
+    /// The command takes no name from the context.
+    Default,
+}
+
 impl Selection<'_> {
     /// The named cluster, otherwise that of the context, otherwise the default one.
     pub fn open(&self, name: Option<String>) -> anyhow::Result<Cluster> {
-        let is_named = name.is_some();
-        let current = || Cluster::current(self.global).map(|cluster| cluster.name);
-        let name = name.or_else(current).unwrap_or_else(|| DEFAULT_NAME.to_owned());
-        self.check(&name, is_named)?;
-        Cluster::open(&name)
+        if let Some(name) = name {
+            self.check(&name, Source::Argument)?;
+            return Cluster::open(&name);
+        }
+        if let Some(cluster) = Cluster::current(self.global) {
+            self.check(&cluster.name, Source::Context)?;
+            return Ok(cluster);
+        }
+        self.check(DEFAULT_NAME, Source::Context)?;
+        let cluster = Cluster::open(DEFAULT_NAME)?;
+        if self.line.usage.changes || selection::is_explicit(self.global) {
+            tell(format_args!("Using the local cluster {DEFAULT_NAME}\n"));
+        }
+        Ok(cluster)
     }
 
     /// Deleting the wrong cluster loses data, so the context is no substitute for a name.
     pub fn name(&self, name: Name) -> anyhow::Result<String> {
         if let Some(name) = name.given() {
-            self.check(&name, true)?;
+            self.check(&name, Source::Argument)?;
             return Ok(name);
         }
-        self.check(DEFAULT_NAME, false)?;
+        self.check(DEFAULT_NAME, Source::Default)?;
         if let Some(Cluster { name, .. }) = Cluster::current(self.global)
             && name != DEFAULT_NAME
         {
-            let command = self.command_for(&name).map(|command| format!(": run `{command}`"));
+            // With `-n default`, the user does not mean the cluster of the context.
+            let command = self.command_for(&name).filter(|_| self.global.namespace.is_none());
+            let command = command.map(|command| format!(": run `{command}`"));
             bail!(
                 "add the cluster's name; that of the context is {name}{}",
                 command.unwrap_or_default()
@@ -48,22 +70,31 @@ impl Selection<'_> {
     }
 
     /// For a cluster that is about to be created. `--kubeconfig` is the file for its context.
-    pub fn check_new(&self, name: &str) -> anyhow::Result<()> {
-        let flags = Global { kubeconfig: None, ..self.global.clone() };
+    pub fn check_new(&self, name: &str, is_named: bool) -> anyhow::Result<()> {
+        let flags = Global { kubeconfig: None, ..self.compared_flags(name, is_named) };
         let Some(flag) = conflict(&flags, &Value::Null, name, None) else { return Ok(()) };
         let problem =
             format!("{flag} does not set the name of the new cluster, which would be {name}");
         let wanted = flag.value.strip_prefix("skiff-").unwrap_or(&flag.value);
-        let advice = if flag.name == "--user" || directory(wanted).is_err() {
-            format!("Remove {}", flag.name)
-        } else {
-            self.advice(&flag, wanted)
-        };
+        let mut advice = format!("Remove {}", flag.name);
+        if !is_named && flag.name != "--user" && directory(wanted).is_ok() {
+            advice += &format!(". {}", self.advice_for(&flag, wanted));
+        }
         self.line.report_other_target(&problem, &advice)
     }
 
-    fn check(&self, name: &str, is_named: bool) -> anyhow::Result<()> {
-        let global = self.global;
+    /// The flags that may name another cluster. Beside a name, `-n` is only an unused flag.
+    fn compared_flags(&self, name: &str, is_named: bool) -> Global {
+        let mut flags = self.global.clone();
+        if flags.namespace.take_if(|namespace| is_named && namespace != name).is_some() {
+            tell(format_args!("Warning: --namespace has no effect: the cluster is {name}\n"));
+        }
+        flags
+    }
+
+    fn check(&self, name: &str, source: Source) -> anyhow::Result<()> {
+        let is_named = source == Source::Argument;
+        let global = &self.compared_flags(name, is_named);
         let config = if selection::is_explicit(global) {
             Files::load(global)?.merged()
         } else {
@@ -73,30 +104,29 @@ impl Selection<'_> {
         let flag = conflict(global, &config, name, cluster.as_ref())
             .or_else(|| other_kubeconfig(global, &config, cluster.as_ref(), is_named));
         let Some(flag) = flag else { return Ok(()) };
+        let remove = removal(global, &flag, name, source);
         let Some(meant) = meant_cluster(global, &flag, name) else {
             let problem = format!("{flag} is not a local cluster");
-            let advice = format!(
-                "Remove {} to act on the cluster {name}, or see `{}`",
-                flag.name,
-                skiff_command::cluster("list")
-            );
+            let advice = format!("{remove}, or see `{}`", skiff_command::cluster("list"));
             if flag.name == "--context" && !is_named {
                 bail!("{problem}. {advice}");
             }
             return self.line.report_other_target(&problem, &advice);
         };
         let problem = format!("{flag} does not select the cluster, which would be {name}");
-        self.line.report_other_target(&problem, &self.advice(&flag, &meant))
+        let advice = if is_named {
+            format!("Remove {}, or change the name to {meant}", flag.name)
+        } else {
+            format!("{remove}. {}", self.advice_for(&flag, &meant))
+        };
+        self.line.report_other_target(&problem, &advice)
     }
 
-    fn advice(&self, flag: &Flag, name: &str) -> String {
-        let remove = flag.name;
+    /// How a command line without a name acts on the cluster that `flag` seems to mean.
+    fn advice_for(&self, flag: &Flag, name: &str) -> String {
         match self.command_for(name) {
             Some(command) => format!("For the cluster {name}, run `{command}`"),
-            None if self.line.has("name") || self.line.has("name_flag") => {
-                format!("Remove {remove}, or change the name to {name}")
-            }
-            None => format!("For the cluster {name}, replace {remove} with `--name {name}`"),
+            None => format!("For the cluster {name}, replace {} with `--name {name}`", flag.name),
         }
     }
 
@@ -116,6 +146,29 @@ impl Selection<'_> {
                 Some(command.arg(name))
             }
             _ => Some(command.flag("--name", name)),
+        }
+    }
+}
+
+/// The advice to remove `flag`, with what the command does then. With the flag, its target is `name`.
+fn removal(global: &Global, flag: &Flag, name: &str, source: Source) -> String {
+    let mut rest = global.clone();
+    match flag.name {
+        "--kubeconfig" => rest.kubeconfig = None,
+        "--context" => rest.context = None,
+        "--cluster" => rest.cluster = None,
+        "--server" => rest.server = None,
+        _ => {}
+    }
+    let current = Cluster::current(&rest).map(|cluster| cluster.name);
+    let current = current.as_deref().unwrap_or(DEFAULT_NAME);
+    match source {
+        Source::Context => format!("Remove {} to act on the cluster {current}", flag.name),
+        Source::Default if current != name => {
+            format!("Remove {}, and add the cluster's name", flag.name)
+        }
+        Source::Argument | Source::Default => {
+            format!("Remove {} to act on the cluster {name}", flag.name)
         }
     }
 }

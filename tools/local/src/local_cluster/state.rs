@@ -70,6 +70,16 @@ pub fn directory(name: &str) -> anyhow::Result<PathBuf> {
     Ok(base()?.join(name))
 }
 
+/// For the message that no cluster has this name.
+pub fn context_hint(name: &str) -> String {
+    match name.strip_prefix("skiff-") {
+        Some(own) if directory(own).is_ok_and(|dir| dir.exists()) => {
+            format!(" ({name} is the context of the cluster {own})")
+        }
+        _ => String::new(),
+    }
+}
+
 pub fn entries(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<_> = entries.flat_map(|entry| entry.file_name().into_string()).collect();
@@ -100,7 +110,8 @@ impl Cluster {
         let dir = directory(name)?;
         ensure!(
             dir.exists(),
-            "the cluster {name} does not exist: see `{}`",
+            "the cluster {name} does not exist{}: see `{}`",
+            context_hint(name),
             skiff_command::cluster("list")
         );
         Self::at(dir).with_context(|| format!("the cluster {name} is damaged, so delete it"))
@@ -118,11 +129,11 @@ impl Cluster {
         let names = Some(entries(&base().ok()?)).filter(|names| !names.is_empty())?;
         // Connecting would run the credential plugin of an unrelated context.
         let config = Files::load(global).ok()?.merged();
-        let context = global.context.as_deref().or(config["current-context"].as_str())?;
-        let name = global
-            .cluster
-            .as_deref()
-            .or(entry(&config, "contexts", context)?["cluster"].as_str())?;
+        let of_context = || {
+            let context = global.context.as_deref().or(config["current-context"].as_str())?;
+            entry(&config, "contexts", context)?["cluster"].as_str()
+        };
+        let name = global.cluster.as_deref().or_else(of_context)?;
         let url =
             global.server.as_deref().or(entry(&config, "clusters", name)?["server"].as_str())?;
         // A stopped cluster's port may have gone to another cluster.
