@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
-use nix::sys::stat::Mode;
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Pid, mkfifo};
 use skiff_kubelet::ports::{Phase, Runtime};
 use skiff_kubelet::runtime::handlers::{Handler, Shim};
@@ -261,6 +261,26 @@ async fn containerd_restarts_when_a_working_program_replaces_it() {
     assert_ne!(second, first);
     install(&config.binary, "exec containerd \"$@\"");
     ready.wait_for(|ready| *ready && supervisor.pid() != second).await.expect("restarts");
+    host.connect_again().await;
+    assert_eq!(host.exec(&id, &["echo", "alive"], None).await.0, "alive\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_stays_of_the_umask_with_which_containerd_was_started() {
+    let own = umask(Mode::empty());
+    let mut host = Host::start().await;
+    let (_, id) = host.run("stay", &["sleep", "1000"]).await;
+    let first = host.supervisor.take().expect("a supervisor").pid();
+    let config = Host::supervisor_config(&host.dir);
+    let pid_file = config.state.join("containerd.pid");
+    std::fs::set_permissions(&pid_file, PermissionsExt::from_mode(0o666)).expect("changes");
+    assert_eq!(Supervisor::start(config.clone()).await.expect("starts").pid(), first);
+    assert_eq!(pid_file.metadata().expect("exists").permissions().mode() & 0o777, 0o600);
+
+    umask(own | Mode::S_IWOTH);
+    let supervisor = Supervisor::start(config).await.expect("starts");
+    assert_ne!(supervisor.pid(), first);
+    host.supervisor = Some(supervisor);
     host.connect_again().await;
     assert_eq!(host.exec(&id, &["echo", "alive"], None).await.0, "alive\n");
 }

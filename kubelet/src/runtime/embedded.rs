@@ -28,6 +28,7 @@ impl Programs {
         let pause_rootfs = dir.join(named("pause", PAUSE));
         for folder in ["proc", "dev", "sys"] {
             std::fs::create_dir_all(pause_rootfs.join(folder))?;
+            make_accessible(&pause_rootfs.join(folder))?;
         }
         make_accessible(&pause_rootfs)?;
         let shim = std::path::absolute(dir.join(SHIM_NAME))?;

@@ -168,8 +168,14 @@ async fn take_over(config: &Config) -> Option<Running> {
     let pid = running.pid();
     if !process::answers(&config.socket(), TAKEOVER_TIMEOUT, &running).await {
         tracing::warn!(pid, "the running containerd is not responding; starting a new one");
+    } else if has_other_umask(config, pid).await {
+        tracing::info!(pid, "containerd has another umask than skiff; restarting containerd");
     } else if !is_replaced(config, running.program).await {
         tracing::info!(pid, "took over the running containerd");
+        // An earlier release may have let other users write to it.
+        if let Err(error) = write_pid_file(config, pid) {
+            tracing::warn!(%error, "cannot make containerd's PID file private");
+        }
         return Some(running);
     }
     stop_old(pid).await;
@@ -187,15 +193,40 @@ fn other_program(config: &Config, running: Identity) -> Option<PathBuf> {
     installed.filter(|file| program::identity(file) != running)
 }
 
-/// True if another containerd is installed, and can take over from the running one.
-async fn is_replaced(config: &Config, running: Identity) -> bool {
-    let Some(file) = other_program(config, running) else { return false };
+fn write_pid_file(config: &Config, pid: u32) -> std::io::Result<()> {
+    file::replace(&config.pid_file(), pid.to_string().as_bytes(), 0o600, Survives::Restart)
+}
+
+/// True if the running containerd should be restarted for its umask. Earlier releases passed on their
+/// caller's, which can keep containers from reading their own root directory.
+async fn has_other_umask(config: &Config, pid: u32) -> bool {
+    let umask = |process: &str| {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+        status.lines().find_map(|line| line.strip_prefix("Umask:")).map(str::to_owned)
+    };
+    if umask(&pid.to_string()).zip(umask("self")).is_none_or(|(its, own)| its == own) {
+        return false;
+    }
+    match program::find(&config.binary).and_then(|file| file.canonicalize().ok()) {
+        Some(file) => can_take_over(config, &file).await,
+        None => false,
+    }
+}
+
+/// True if the installed containerd, which is `file`, would keep the running containers.
+async fn can_take_over(config: &Config, file: &Path) -> bool {
     // A containerd that starts without the shim's program drops the running containers.
     let has_shim = program::find(SHIM).is_some() || file.with_file_name(SHIM).exists();
     let mut command = tokio::process::Command::new(&config.binary);
     let version = command.arg("--version").kill_on_drop(true).output();
     let version = tokio::time::timeout(READY_TIMEOUT, version).await;
-    let works = has_shim && matches!(version, Ok(Ok(output)) if output.status.success());
+    has_shim && matches!(version, Ok(Ok(output)) if output.status.success())
+}
+
+/// True if another containerd is installed, and can take over from the running one.
+async fn is_replaced(config: &Config, running: Identity) -> bool {
+    let Some(file) = other_program(config, running) else { return false };
+    let works = can_take_over(config, &file).await;
     match works {
         true => tracing::info!(?file, "containerd's program changed; restarting containerd"),
         false => {
@@ -221,9 +252,8 @@ async fn launch(config: &Config) -> Result<Running, SupervisorError> {
     let mut running = process::spawn(&config.binary, &file, &log).map_err(|why| {
         SupervisorError::Start { binary: config.binary.display().to_string(), why: why.to_string() }
     })?;
-    let pid_file = config.pid_file();
-    file::replace(&pid_file, running.pid().to_string().as_bytes(), 0o600, Survives::Restart)
-        .map_err(|source| io_error("write", &pid_file, source))?;
+    write_pid_file(config, running.pid())
+        .map_err(|source| io_error("write", &config.pid_file(), source))?;
     if process::answers(&config.socket(), READY_TIMEOUT, &running).await {
         return Ok(running);
     }
