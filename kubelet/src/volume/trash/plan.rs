@@ -64,6 +64,12 @@ pub fn is_short(resource: Resource, space: Space, thresholds: &[Threshold]) -> b
     space.capacity > 0 && space.available < reserve(resource, space.capacity, thresholds)
 }
 
+/// False if erasing all of the trash, which holds `amount`, would give the disk less than a hundredth
+/// of its reserve. A pod that fills the disk would otherwise erase small volumes for no gain.
+pub fn is_worth_erasing(amount: u64, reserve: i64) -> bool {
+    amount >= reserve.unsigned_abs() / 100
+}
+
 /// No kernel event reports that a disk fills up.
 pub fn check_interval(available_bytes: i64) -> Duration {
     let seconds = (available_bytes / FILL_BYTES_PER_SECOND / 2).max(0).unsigned_abs();

@@ -31,8 +31,10 @@ impl Trash {
             drop(self.lock());
         }
         for dir in self.watched_dirs() {
-            let shortage = || self.shortage(&dir);
-            while shortage().is_some() && self.erase_next(&dir, &shortage, Choice::default()) {}
+            let shortage = || self.shortage_to_relieve(&dir);
+            while self.shortage(&dir).is_some()
+                && self.erase_next(&dir, &shortage, Choice::default())
+            {}
         }
     }
 
@@ -123,7 +125,8 @@ impl Trash {
         let next = plan::next_to_erase(&candidates);
         let Some(&at) = next.and_then(|next| positions.get(next)) else { return false };
         let entry = &state.entries[at].entry;
-        tracing::warn!("erasing {entry} early, because the disk is short of space");
+        let lacking = if resource == Resource::Inodes { "inodes" } else { "space" };
+        tracing::warn!("erasing {entry} early, because the disk is short of {lacking}");
         self.discard(&mut state, at).unwrap_or_else(warn);
         drop(state);
         self.erase_discarded(&erasing).map_or_else(warn, drop);
@@ -160,6 +163,31 @@ impl Trash {
         let is_short =
             |resource: &Resource| plan::is_short(*resource, space(dir, *resource), &thresholds);
         [Resource::Storage, Resource::Inodes].into_iter().find(is_short)
+    }
+
+    /// What the disk of `dir` is short of, if the trash has enough of it to matter.
+    fn shortage_to_relieve(&self, dir: &Path) -> Option<Resource> {
+        let thresholds = self.thresholds(dir);
+        [Resource::Storage, Resource::Inodes].into_iter().find(|&resource| {
+            let space = space(dir, resource);
+            let reserve = plan::reserve(resource, space.capacity, &thresholds);
+            plan::is_short(resource, space, &thresholds)
+                && plan::is_worth_erasing(self.amount(device(dir), resource), reserve)
+        })
+    }
+
+    /// The bytes or inodes that the entries on a device hold.
+    fn amount(&self, device: u64, resource: Resource) -> u64 {
+        if resource == Resource::Inodes {
+            self.count_inodes(device);
+        }
+        let state = self.lock();
+        let on_device = state.entries.iter().filter(|stored| stored.device == device);
+        let amounts = on_device.map(|stored| match resource {
+            Resource::Inodes => stored.inodes.unwrap_or(0),
+            _ => stored.entry.bytes,
+        });
+        amounts.fold(0, u64::saturating_add)
     }
 
     /// The eviction thresholds that watch the disk of `dir`.

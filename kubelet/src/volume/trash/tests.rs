@@ -251,6 +251,18 @@ mod as_root {
     }
 
     #[test]
+    fn a_full_disk_keeps_a_trash_that_is_too_small_to_help() {
+        on_small_disk(|node| {
+            node.delete("blog.posts", "text");
+            node.delete("shop.images", vec![1; MIB]);
+            let live = node.fill("live", "");
+            fs::write(live.join("large"), vec![1; 20 * MIB]).expect_err("the disk is full");
+            node.trash.collect();
+            assert_eq!(node.claims(), ["blog.posts"]);
+        });
+    }
+
+    #[test]
     fn a_large_volume_does_not_displace_a_smaller_namespace_from_a_full_disk() {
         on_small_disk(|node| {
             node.delete("blog.posts", "text");
