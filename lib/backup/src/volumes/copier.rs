@@ -117,7 +117,9 @@ impl Copier<'_> {
         let mut remaining: BTreeSet<usize> =
             (0..volumes.len()).filter(|n| volumes[*n].is_included()).collect();
         let mut budget = Budget::new(self.request.timeouts);
-        while let Some(&next) = remaining.first() {
+        // Hooks can take all of their namespace's time, so the other volumes do not wait for them.
+        let held = plan::held(&volumes, &pods);
+        while let Some(&next) = remaining.difference(&held).next().or(remaining.first()) {
             let namespace = volumes[next].namespace().to_owned();
             let (limit, timed_out) = budget.next(&namespace);
             let obstacle = match self.space.left_out.get(&namespace) {

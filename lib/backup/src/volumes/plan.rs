@@ -191,6 +191,12 @@ pub fn groups(volumes: &[Volume], pods: &[Pod]) -> Vec<Group> {
     groups
 }
 
+/// The volumes whose copy waits for a pod's hooks or freeze.
+pub fn held(volumes: &[Volume], pods: &[Pod]) -> BTreeSet<usize> {
+    let groups = groups(volumes, pods).into_iter().filter(|group| !group.pods.is_empty());
+    groups.flat_map(|group| group.volumes).collect()
+}
+
 fn wants_hold(pod: &Pod) -> bool {
     !pod.spec.node_name.is_empty()
         && !matches!(&*pod.status.phase, "Succeeded" | "Failed")

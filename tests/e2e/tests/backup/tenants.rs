@@ -22,7 +22,7 @@ fn stalled_hooks_and_a_misspelled_annotation_cost_only_their_own_volumes() {
     for (namespace, names, annotations) in [
         ("slow", &["a", "b", "c"][..], STALLS),
         ("typo", &["a"], "skiff.dev/backup-frezee: 'true'"),
-        ("good", &["a"], ""),
+        ("well", &["a"], ""),
     ] {
         cluster.skiff(&["create", "namespace", namespace]);
         switch_to(namespace);
@@ -37,6 +37,8 @@ fn stalled_hooks_and_a_misspelled_annotation_cost_only_their_own_volumes() {
     for expected in ["the limit for a volume", "the limit for a namespace", "no such setting"] {
         assert!(output.contains(expected), "{output}");
     }
+    let position = |text: &str| output.find(text).unwrap_or_else(|| panic!("{text}: {output}"));
+    assert!(position("Data of claim well/a") < position("skipped claim slow/"), "{output}");
     let listed =
         cluster.skiff(&["backup", "list", "-o", "json", "--dir", &text(&cluster.path("backups"))]);
     let saved = serde_json::from_str::<Value>(&listed).expect("JSON")["items"][0].take();
@@ -45,12 +47,12 @@ fn stalled_hooks_and_a_misspelled_annotation_cost_only_their_own_volumes() {
     let name = saved["name"].as_str().expect("a name");
     assert!(name.starts_with("one_incomplete_") && output.contains(name), "{output}");
     let files = cluster.path("files");
-    backup(&cluster, &format!("restore {name} --claim good/a --to-dir {}", text(&files)))
+    backup(&cluster, &format!("restore {name} --claim well/a --to-dir {}", text(&files)))
         .expect("restores");
     assert_eq!(fs::read_to_string(files.join("file")).expect("reads"), "rows\n");
     assert!(!cluster.try_skiff(&["status"]).status.success());
 
-    for (namespace, count) in [("slow", 3), ("typo", 1), ("good", 0)] {
+    for (namespace, count) in [("slow", 3), ("typo", 1), ("well", 0)] {
         let events = cluster.skiff(&["get", "events", "-n", namespace]);
         assert_eq!(events.matches("BackupSkipped").count(), count, "{events}");
     }
