@@ -54,6 +54,11 @@ pub fn protect_data_dir(dir: &Path) {
     let all = entries(dir);
     let is_exclusive =
         dir == Path::new(DATA_DIR) || all.iter().all(|path| is_own(path) || is_users(path));
+    // Another user who could open the lock may still hold it. The next backup creates a new one.
+    let lock = dir.join("backup.lock");
+    if is_owned(&lock) && lock.metadata().is_ok_and(|found| found.mode() & 0o066 != 0) {
+        report(&lock, fs::remove_file(&lock));
+    }
     for path in &all {
         if is_own(path) {
             let allowed = match name(path) {
@@ -195,7 +200,6 @@ mod tests {
                 ("data/tls", "700"),
                 ("data/images", "700"),
                 ("data/cni", "700"),
-                ("data/backup.lock", "600"),
                 ("data/kubelet", "750"),
                 ("data/runtime", "711"),
                 ("run", "711"),
@@ -205,6 +209,7 @@ mod tests {
                 ("logs", "750"),
             ],
         );
+        assert!(!dir.path().join("data/backup.lock").exists(), "another user may hold it");
     }
 
     #[test]
