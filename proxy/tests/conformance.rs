@@ -171,7 +171,7 @@ fn ask(protocol: Protocol, at: SocketAddr) -> io::Result<()> {
     socket.set_read_timeout(Some(PATIENCE))?;
     socket.connect(at)?;
     socket.send(b"who")?;
-    socket.recv(&mut [0; 8]).map(drop)
+    crate::lab::receive(&socket, &mut [0; 8]).map(drop)
 }
 
 /// Takes TCP connections and answers by UDP, in both families, until the test ends.

@@ -147,7 +147,7 @@ fn connect_from_new_port(target: SocketAddr, timeout: Duration) -> io::Result<Tc
 pub fn ask_udp(socket: &UdpSocket) -> io::Result<String> {
     let mut buffer = [0; 64];
     socket.send(b"who")?;
-    let length = socket.recv(&mut buffer)?;
+    let length = receive(socket, &mut buffer)?;
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
@@ -452,4 +452,15 @@ fn run(program: &str, args: &[&str]) -> String {
         "{program} {args:?} (needs root, iproute2 and iptables): {said}"
     );
     String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Like `recv`. With a read timeout, the kernel ends that call for a signal, even for the ignored one
+/// that reports another thread's child.
+pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize> {
+    loop {
+        match socket.recv(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
 }

@@ -12,7 +12,7 @@ use skiff_cni::backend::{self, Backend};
 use skiff_proto::resource::EVENTS;
 
 use self::hosts::{Cluster, Node, PAYLOAD, ask, pair, sh, udp};
-use crate::lab::{Space, eventually};
+use crate::lab::{self, Space, eventually};
 
 /// A VXLAN packet for `receiver`, with a datagram from 10.42.1.77 to port 9 of the pod on node 2.
 fn forged(receiver: &Node, vni: u32, text: &str) -> Vec<u8> {
@@ -37,7 +37,7 @@ fn only_nodes_can_use_the_tunnel(ipv6_first: bool) {
     let victim = udp(&two.pod, "0.0.0.0:9");
     let receive = || {
         let mut buffer = [0; 64];
-        let length = victim.recv(&mut buffer).unwrap();
+        let length = lab::receive(&victim, &mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
     let outsider = cluster.host(9);
@@ -86,7 +86,7 @@ fn only_nodes_can_use_the_tunnel(ipv6_first: bool) {
     let (nested, to) =
         (udp(&two.pod, "[::]:8472"), SocketAddr::new(two.addresses(2)[family], 8472));
     udp(&one.pod, any).send_to(&forged(&two, VNI, "nested"), to).unwrap();
-    nested.recv(&mut [0; 128]).unwrap();
+    lab::receive(&nested, &mut [0; 128]).unwrap();
     udp(&one.host, any).send_to(&forged(&two, VNI, "a node"), (two.config.node_ip, 8472)).unwrap();
     assert_eq!(receive(), "a node");
 
@@ -118,7 +118,7 @@ fn pods_stay_connected_while_a_cluster_switches_between_vxlan_and_auto() {
     // A reply to a node's own address does not take the tunnel.
     let socket = udp(&one.host, "192.0.2.1:0");
     socket.send_to(b"who", "10.42.2.2:8080").unwrap();
-    socket.recv(&mut [0; 64]).unwrap();
+    lab::receive(&socket, &mut [0; 64]).unwrap();
 
     two.config.backend = Backend::Auto;
     two.start();
@@ -213,7 +213,7 @@ fn full_size_packets_pass(from: &Node, to: &Node) {
     for (address, size) in to.addresses(2).into_iter().zip([1280 - 28, 1280 - 48]) {
         let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         udp(&from.pod, any).send_to(&vec![0; size], (address, 9)).unwrap();
-        assert_eq!(receiver.recv(&mut [0; 2000]).unwrap(), size);
+        assert_eq!(lab::receive(&receiver, &mut [0; 2000]).unwrap(), size);
     }
 }
 
