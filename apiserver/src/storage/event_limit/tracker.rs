@@ -1,20 +1,21 @@
 //! The size and age of each stored Event, and the choice of those to delete.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use skiff_kit::fair;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
+use std::sync::Arc;
 
 const MAX_BYTES: usize = 8 << 20;
 /// A smaller Event counts as this large, so `MAX_BYTES` also limits their number to 4,096. A pod's
 /// life has about ten, and each costs the store a kilobyte on disk and half of one in memory.
 const MIN_EVENT_BYTES: usize = 2 << 10;
-/// What is left after deleting. The margin spreads the cost of a plan over many writes.
+/// What is left after deleting. The margin lets one transaction delete many Events.
 const TRIMMED_BYTES: usize = 7 << 20;
 
 #[derive(Debug)]
 pub struct Tracker {
     /// By `namespace/name`.
-    events: BTreeMap<Box<str>, Stored>,
+    revisions: HashMap<Arc<str>, i64>,
+    /// None is empty.
+    namespaces: HashMap<Box<str>, Namespace>,
     bytes: usize,
     /// Counts the resets, so that a list from before one is ignored.
     generation: u64,
@@ -22,16 +23,26 @@ pub struct Tracker {
     deleted_while_listing: Option<BTreeSet<Box<str>>>,
 }
 
-#[derive(Debug)]
-struct Stored {
-    revision: i64,
+#[derive(Debug, Default)]
+struct Namespace {
     bytes: usize,
+    /// The sizes of its Events, by their revisions and paths.
+    by_age: BTreeMap<(i64, Arc<str>), usize>,
+}
+
+fn namespace_of(path: &str) -> &str {
+    path.split_once('/').map_or("", |(namespace, _)| namespace)
 }
 
 impl Default for Tracker {
     fn default() -> Self {
-        let deleted_while_listing = Some(BTreeSet::new());
-        Self { events: BTreeMap::new(), bytes: 0, generation: 0, deleted_while_listing }
+        Self {
+            revisions: HashMap::new(),
+            namespaces: HashMap::new(),
+            bytes: 0,
+            generation: 0,
+            deleted_while_listing: Some(BTreeSet::new()),
+        }
     }
 }
 
@@ -57,7 +68,7 @@ impl Tracker {
         }
         let Some(deleted) = self.deleted_while_listing.take() else { return };
         for (path, revision, bytes) in page {
-            if !deleted.contains(path) && !self.events.contains_key(path) {
+            if !deleted.contains(path) && !self.revisions.contains_key(path) {
                 self.put(path, revision, bytes);
             }
         }
@@ -68,15 +79,39 @@ impl Tracker {
 
     pub fn put(&mut self, path: &str, revision: i64, bytes: usize) {
         let bytes = bytes.max(MIN_EVENT_BYTES);
+        let path: Arc<str> = path.into();
+        if let Some(old) = self.revisions.insert(path.clone(), revision) {
+            self.remove_from_namespace(path.clone(), old);
+        }
+        let name = namespace_of(&path);
+        let namespace = match self.namespaces.get_mut(name) {
+            Some(namespace) => namespace,
+            None => self.namespaces.entry(name.into()).or_default(),
+        };
+        namespace.bytes += bytes;
+        namespace.by_age.insert((revision, path), bytes);
         self.bytes += bytes;
-        if let Some(old) = self.events.insert(path.into(), Stored { revision, bytes }) {
-            self.bytes -= old.bytes;
+    }
+
+    fn remove_from_namespace(&mut self, path: Arc<str>, revision: i64) {
+        let key = (revision, path);
+        let name = namespace_of(&key.1);
+        let Some(namespace) = self.namespaces.get_mut(name) else { return };
+        let bytes = namespace.by_age.remove(&key).unwrap_or(0);
+        namespace.bytes -= bytes;
+        self.bytes -= bytes;
+        if namespace.by_age.is_empty() {
+            self.namespaces.remove(name);
         }
     }
 
     pub fn delete(&mut self, path: &str) {
-        if let Some(old) = self.events.remove(path) {
-            self.bytes -= old.bytes;
+        if let Some((path, revision)) = self.revisions.remove_entry(path) {
+            self.remove_from_namespace(path, revision);
+            if self.revisions.is_empty() {
+                self.revisions.shrink_to_fit();
+                self.namespaces.shrink_to_fit();
+            }
         }
         if let Some(deleted) = &mut self.deleted_while_listing {
             deleted.insert(path.into());
@@ -89,28 +124,34 @@ impl Tracker {
     }
 
     /// The paths and revisions of the Events to delete.
-    pub fn excess(&self) -> Vec<(Box<str>, i64)> {
+    pub fn excess(&self) -> Vec<(Arc<str>, i64)> {
         if !self.is_over_limit() {
             return Vec::new();
         }
-        let mut events: Vec<(i64, &str, usize)> = self
-            .events
-            .iter()
-            .map(|(path, event)| (event.revision, &**path, event.bytes))
-            .collect();
-        events.sort_by_key(|(revision, ..)| *revision);
-        let records = events.iter().map(|&(_, path, bytes)| {
-            let tenant = path.split_once('/').map_or("", |(namespace, _)| namespace);
-            fair::Record { tenant, source: "", bytes }
-        });
-        let positions = fair::excess(&Vec::from_iter(records), TRIMMED_BYTES);
-        positions.into_iter().map(|at| (events[at].1.into(), events[at].0)).collect()
+        // The name breaks ties, so that all servers choose the same Events.
+        let mut largest = BinaryHeap::new();
+        let mut oldest = Vec::new();
+        for (name, namespace) in &self.namespaces {
+            largest.push((namespace.bytes, name, oldest.len()));
+            oldest.push(namespace.by_age.iter());
+        }
+        let mut excess = Vec::new();
+        let mut total = self.bytes;
+        while total > TRIMMED_BYTES
+            && let Some((held, name, position)) = largest.pop()
+            && let Some(((revision, path), bytes)) = oldest[position].next()
+        {
+            excess.push((path.clone(), *revision));
+            total -= bytes;
+            largest.push((held - bytes, name, position));
+        }
+        excess
     }
 
     /// Removes what `excess` returned, except for Events that were written again since.
-    pub fn forget(&mut self, deleted: &[(Box<str>, i64)]) {
+    pub fn forget(&mut self, deleted: &[(Arc<str>, i64)]) {
         for (path, revision) in deleted {
-            if self.events.get(path).is_some_and(|event| event.revision == *revision) {
+            if self.revisions.get(path) == Some(revision) {
                 self.delete(path);
             }
         }
@@ -129,7 +170,7 @@ mod tests {
         tracker
     }
 
-    fn paths(excess: &[(Box<str>, i64)]) -> Vec<&str> {
+    fn paths(excess: &[(Arc<str>, i64)]) -> Vec<&str> {
         excess.iter().map(|(path, _)| &**path).collect()
     }
 
