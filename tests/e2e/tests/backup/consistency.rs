@@ -65,7 +65,7 @@ fn a_deleted_claim_is_left_out_and_veleros_hooks_run() {
     let cluster = Cluster::with_images("backup");
     cluster.apply(&(app("a", "", "") + &app("b", "", "")));
     ["a", "b"].into_iter().for_each(|pod| wait_ready(&cluster, pod));
-    // Volumes are copied in the order of their names.
+    // Volumes with hooks or a freeze are copied in the order of their names.
     let mut claims = ["a", "b"].map(|claim| (volume_dir(&cluster, claim), claim));
     claims.sort();
     let [(dir, first), (deleted_dir, last)] = claims;
@@ -73,7 +73,7 @@ fn a_deleted_claim_is_left_out_and_veleros_hooks_run() {
         "pre.hook.backup.velero.io/command: {GATE}, pre.hook.backup.velero.io/timeout: 10m, \
          post.hook.backup.velero.io/command: 'false', post.hook.backup.velero.io/on-error: Continue"
     );
-    cluster.apply(&app(first, &hooks, ""));
+    cluster.apply(&(app(first, &hooks, "") + &app(last, "skiff.dev/backup-freeze: 'true'", "")));
     let output = std::thread::scope(|scope| {
         let running = scope.spawn(|| backup(&cluster, "create one"));
         wait_for_file(&dir.join("in"));
