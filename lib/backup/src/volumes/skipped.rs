@@ -89,7 +89,7 @@ fn event(claim: &PersistentVolumeClaim, error: &BackupError) -> Value {
     })
 }
 
-/// Whoever can read Events may not read the output of hooks, the names of files or the paths of hosts.
+/// The cause for an Event. Its readers must not see the output of hooks, file names or host paths.
 fn public_cause(error: &BackupError) -> String {
     match error {
         BackupError::TimedOut(_) | BackupError::Unsettled => error.to_string(),
