@@ -28,10 +28,10 @@ def manifest(version: str, kind: str, name: str, **fields: Any) -> Object:
 class Api:
     """One connection, with a client certificate."""
 
-    def __init__(self, user: str = "admin", timeout: float = 300) -> None:
-        context = ssl.create_default_context(cafile=f"{TLS}/cluster-ca.crt")
-        context.load_cert_chain(f"{TLS}/{user}.crt", f"{TLS}/{user}.key")
-        self.connection = http.client.HTTPSConnection(URL.removeprefix("https://"), context=context, timeout=timeout)
+    def __init__(self, user: str = "admin", timeout: float = 300, address: str = URL.removeprefix("https://"), tls: str = TLS) -> None:
+        context = ssl.create_default_context(cafile=f"{tls}/cluster-ca.crt")
+        context.load_cert_chain(f"{tls}/{user}.crt", f"{tls}/{user}.key")
+        self.connection = http.client.HTTPSConnection(address, context=context, timeout=timeout)
 
     def send(self, method: str, path: str, body: Object | None = None) -> http.client.HTTPResponse:
         content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"

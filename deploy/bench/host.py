@@ -110,7 +110,7 @@ def mebibytes(pid: int | str, field: str = "VmRSS", file: str = "status") -> flo
     return sum(map(int, re.findall(rf"^{field}:\s*(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE))) / 1024
 
 
-def isolated(measure: Callable[[], Figures], show_logs: bool = True) -> list[tuple[str, float]] | None:
+def isolated(measure: Callable[[], Figures], show_logs: bool = True, timeout: float = ROUND_TIMEOUT_SECONDS) -> list[tuple[str, float]] | None:
     """Returns all figures of a measurement, or None if it failed."""
     require(os.geteuid() == 0, "the benchmarks create namespaces: run them as root")
     with tempfile.TemporaryDirectory(prefix="skiff-bench-") as directory:
@@ -123,7 +123,7 @@ def isolated(measure: Callable[[], Figures], show_logs: bool = True) -> list[tup
         process = subprocess.Popen(command, cwd=work, env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
         try:
             with contextlib.suppress(subprocess.TimeoutExpired):
-                if process.wait(ROUND_TIMEOUT_SECONDS) == 0:
+                if process.wait(timeout) == 0:
                     return list(pickle.loads((work / "figures").read_bytes()))
             for log in sorted(work.glob("*.log")) if show_logs else []:
                 print(f"--- {log.name}", *(line[:300] for line in run("tail", "-n3", log).splitlines()), sep="\n", file=sys.stderr)

@@ -32,12 +32,12 @@ def lab(*arguments: object) -> None:
     run("deploy/lab/netns.sh", *arguments)
 
 
-def up(servers: int = 3) -> Figures:
+def up(servers: int = 3, agents: int = 2) -> Figures:
     # The lab keeps its state beside its script.
     run("cp", "-a", ROOT / "deploy", "deploy")
     os.environ.update(SKIFF=program("skiff"), SKIFF_LAB_NAME="lab", SKIFF_LAB_NETWORK=NETWORK, KUBECONFIG=f"{Path.cwd()}/.dev/lab/kubeconfig")
     begin = time.monotonic()
-    lab("up", servers, 2)
+    lab("up", servers, agents)
     yield "Three servers and two agents up, with the demo, ms", millis(begin)
 
 

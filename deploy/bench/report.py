@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from html import escape
 from statistics import median
 
-from .host import Figures, isolated
+from .host import ROUND_TIMEOUT_SECONDS, Figures, isolated
 
 
 @dataclass
@@ -39,14 +39,14 @@ class Target:
         return f"target {limit}: {'met' if value is not None and self.at_least <= value <= self.at_most else 'MISSED'}"
 
 
-def measure(name: str, sides: dict[str, Callable[[], Figures]], rounds: int) -> list[Result] | None:
+def measure(name: str, sides: dict[str, Callable[[], Figures]], rounds: int, timeout: float = ROUND_TIMEOUT_SECONDS) -> list[Result] | None:
     """Alternates which side goes first. If any round fails, there are no figures at all."""
     results: dict[str, Result] = {}
     for number in range(1, rounds + 1):
         for side in sides if number % 2 else reversed(sides):
             begin, title = time.monotonic(), f"{name} {side}".strip() + f", round {number} of {rounds}"
             print(title, file=sys.stderr)
-            figures = isolated(sides[side])
+            figures = isolated(sides[side], timeout=timeout)
             if figures is None:
                 print(f"bench: {title} failed", file=sys.stderr)
                 return None
