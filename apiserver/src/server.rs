@@ -2,6 +2,7 @@
 //! connection says who speaks; a request says what to do.
 
 mod audit;
+mod expiring;
 mod flow;
 
 use std::convert::Infallible;
@@ -232,6 +233,8 @@ impl Server {
                 None => std::future::pending().await,
             }
         };
+        let renewal_nonce = chain.is_empty().then(Arc::<join::RenewalNonce>::default);
+        let expiring = chain.first().and_then(expiring::Notice::of);
         let detector = grpc::legacy::Detector::default();
         let stream = detector.inspect(stream);
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -240,6 +243,10 @@ impl Server {
             let is_trusted = !has_failed && !expiry.has_passed();
             let certificate = certificate.clone().filter(|_| is_trusted);
             request.extensions_mut().insert(connection.clone());
+            if let Some(nonce) = renewal_nonce.as_ref().filter(|_| is_grpc(&request)) {
+                request.extensions_mut().insert(nonce.clone());
+            }
+            let warning = expiring.as_ref().filter(|_| is_trusted).and_then(expiring::Notice::due);
             if !is_trusted {
                 request.extensions_mut().insert(untrusted.clone());
             }
@@ -250,7 +257,8 @@ impl Server {
                 faces.core.requests().observe_certificate(shown.not_after);
             }
             async move {
-                let response = Box::pin(faces.answer(request, certificate)).await;
+                let mut response = Box::pin(faces.answer(request, certificate)).await;
+                rest::warn(response.headers_mut(), warning.as_slice());
                 Ok::<_, Infallible>(flow::paced(response).await)
             }
         });

@@ -21,7 +21,7 @@ use skiff_proto::grpc::join::{ClusterRequest, ClusterResponse, TokenChallenge};
 use crate::token::Token;
 
 /// Certificates are valid from five minutes before they are made.
-pub(crate) const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(300);
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(300);
 
 /// Of a server, before a machine that is known starts without it.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -33,6 +33,23 @@ pub enum Failure {
     /// Waiting does not mend it.
     Final(anyhow::Error),
     Later(String),
+}
+
+/// The server does not have the CA that this machine expects.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct OtherCa {
+    pub server_hash: String,
+    message: String,
+}
+
+impl From<Failure> for anyhow::Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Final(error) => error,
+            Failure::Later(why) => Self::msg(why),
+        }
+    }
 }
 
 /// Until it succeeds, or nothing can be hoped for.
@@ -93,8 +110,9 @@ pub async fn trusted(
     check_clock(cluster.now)?;
     // While the authority is exchanged there are two.
     let Some(ca_pem) = with_key_hash(&cluster.ca_pem, ca_hash) else {
-        let of = key_hash(&cluster.ca_pem).map_err(failed)?;
-        return Err(Failure::Final(anyhow::anyhow!(other_authority(servers, &of, ca_hash))));
+        let server_hash = key_hash(&cluster.ca_pem).map_err(failed)?;
+        let message = other_authority(servers, &server_hash, ca_hash);
+        return Err(failed(OtherCa { server_hash, message }));
     };
     // From here on only a server that the authority vouches for hears anything.
     let tls = client_config(&ca_pem, identity).map_err(failed)?;
@@ -103,7 +121,7 @@ pub async fn trusted(
     Ok(dialer)
 }
 
-fn failed(error: impl Into<anyhow::Error>) -> Failure {
+pub(crate) fn failed(error: impl Into<anyhow::Error>) -> Failure {
     Failure::Final(error.into())
 }
 
@@ -115,7 +133,7 @@ async fn look(
     let dialer = dialer(servers, unverified::client().map_err(failed)?)?;
     // By hand first: the transport's errors hide their cause.
     dialer.dial().await.map_err(|error| Failure::Later(explain(servers, &error)))?;
-    let request = ClusterRequest { epoch: None, challenge };
+    let request = ClusterRequest { challenge, ..ClusterRequest::default() };
     let answer = JoinClient::new(channel(dialer)).cluster(request).await;
     let answer = answer.map_err(|status| {
         let status = Status::from(status);

@@ -7,6 +7,8 @@ pub mod datastore;
 pub mod directories;
 pub mod encryption;
 pub mod epoch;
+pub mod expired;
+pub mod expiry;
 pub mod join;
 pub mod kubeconfig;
 pub mod leadership;

@@ -5,23 +5,24 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use skiff_apiserver::join::WITNESS;
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::Channel;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::signing::{Key, key_hash};
-use skiff_kit::pki::{Identity, Request, expires_at, write_private};
+use skiff_kit::pki::{Identity, Request, write_private};
 use skiff_kit::tls::{Live, Trust};
 use skiff_proto::Status;
 use skiff_proto::grpc::join::ServerRequest;
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_store::{Config, InitialState, PeerTls, Store};
 
-use crate::join::{Failure, refused, retried, towards, trusted, trusted_ca};
+use crate::expired::{Rejected, Renewal, is_current};
+use crate::join::{Failure, failed, refused, retried, towards, trusted, trusted_ca};
 use crate::node::renew::{self, others_trusted};
 use crate::record::keys_marker;
 use crate::token::Token;
@@ -88,7 +89,13 @@ impl Witness {
             "{} is the data directory of a server, so nothing was changed: give the witness its own --data-dir",
             settings.data_dir.display()
         );
-        let stored = match load(&dir, &store) {
+        let mut stored = load(&dir, &store);
+        if let Ok(Some(seat)) = &mut stored
+            && let Err(error) = renew_if_expired(&settings.servers, &dir, seat).await
+        {
+            stored = Err(error);
+        }
+        let stored = match stored {
             Err(fault) if settings.token.is_none() => anyhow::bail!("{fault:#}. {REJOIN}"),
             stored => {
                 stored.inspect_err(|fault| tracing::warn!("{fault:#}; rejoining with the token"))
@@ -185,8 +192,38 @@ fn load(dir: &Path, store: &Path) -> anyhow::Result<Option<Seat>> {
     })?;
     // Without its log, it must not vote as the member that it was.
     anyhow::ensure!(seat.is_new || member.exists(), "{} is missing", member.display());
-    seat.check_expiry()?;
     Ok(Some(seat))
+}
+
+/// Waits for a server with a quorum. Until then, no other member would accept this one.
+async fn renew_if_expired(servers: &[String], dir: &Path, seat: &mut Seat) -> anyhow::Result<()> {
+    if seat.is_current()? {
+        return Ok(());
+    }
+    let key = Key::load_or_create(&dir.join(KEY))?;
+    seat.files = retried(|| renew_expired(servers, dir, seat, &key)).await?;
+    seat.keep(dir)
+}
+
+async fn renew_expired(
+    servers: &[String],
+    dir: &Path,
+    seat: &Seat,
+    key: &Key,
+) -> Result<HashMap<String, String>, Failure> {
+    let renewal = Renewal {
+        servers: &servers.join(","),
+        ca_hash: &key_hash(seat.file("ca.crt").map_err(failed)?).map_err(failed)?,
+        identity: &seat.identity("client.crt", key).map_err(failed)?,
+        reset: dir.join(SEAT).display().to_string(),
+    };
+    let request = seat.renewal(key).map_err(failed)?;
+    let call = |mut client: JoinClient<Channel>, expired| async move {
+        client.server(ServerRequest { expired: Some(expired), ..request }).await
+    };
+    let response = renewal.attempt(skiff_client::grpc::channel, call).await?;
+    tracing::info!("renewed this witness's expired certificates");
+    Ok(response.files)
 }
 
 /// Returns when a member of a newer cluster responds at the address of one of this cluster's.
@@ -222,6 +259,7 @@ async fn join(args: &WitnessSettings, key: &Key) -> anyhow::Result<Seat> {
         machine: key.ask(&Request { common_name: args.name.clone(), ..Request::default() })?.into(),
         // A user's own secret serves all roles. Other server tokens are rejected below.
         witness: token.ca_hash.is_none(),
+        expired: None,
     };
     let servers = args.servers.join(",");
     let answer = retried(|| async {
@@ -250,13 +288,19 @@ async fn join(args: &WitnessSettings, key: &Key) -> anyhow::Result<Seat> {
 }
 
 impl Seat {
-    fn check_expiry(&self) -> anyhow::Result<()> {
-        let end = expires_at(self.file("client.crt")?)?.min(expires_at(self.file("peer.crt")?)?);
-        anyhow::ensure!(
-            SystemTime::now() < end,
-            "this witness's certificates have expired, or its clock is ahead"
-        );
-        Ok(())
+    fn is_current(&self) -> anyhow::Result<bool> {
+        Ok(is_current(self.file("client.crt")?) && is_current(self.file("peer.crt")?))
+    }
+
+    fn renewal(&self, key: &Key) -> anyhow::Result<ServerRequest> {
+        let user = Request { common_name: format!("{WITNESS}{}", self.name), ..Request::default() };
+        Ok(ServerRequest {
+            name: self.name.clone(),
+            peer_url: self.peer_url.clone(),
+            machine: key.ask(&user)?.into(),
+            witness: true,
+            ..ServerRequest::default()
+        })
     }
 
     fn keep(&self, dir: &Path) -> anyhow::Result<()> {
@@ -304,13 +348,18 @@ async fn keep_fresh(
     let tls = renew::NodeCertificates::client(&shown.api, &shown.to_api)?;
     let dialer = Dialer::new(&servers.join(","), tls, "").map_err(anyhow::Error::msg)?;
     let api = skiff_client::grpc::channel(dialer);
-    let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+    let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
     loop {
         tokio::select! {
             () = renew::due(seat.file("client.crt")?) => {}
             _ = others_trusted(&api, seat.file("ca.crt")?) => {}
         }
-        match renewed(&api, &seat, key).await {
+        let outcome = if seat.is_current()? {
+            renewed(&api, &seat, key).await
+        } else {
+            renew_expired(servers, dir, &seat, key).await.map_err(anyhow::Error::from)
+        };
+        match outcome {
             Ok(files) => {
                 seat.files = files;
                 shown.replace(&seat, key)?;
@@ -319,8 +368,8 @@ async fn keep_fresh(
                 tracing::info!(ca = authority, "renewed this witness's certificates");
                 backoff.reset();
             }
+            Err(error) if error.is::<Rejected>() => anyhow::bail!("{error}. {REJOIN}"),
             Err(error) => {
-                seat.check_expiry().map_err(|expired| anyhow!("{expired}. {REJOIN}"))?;
                 let wait = backoff.next();
                 tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
                 skiff_kit::clock::sleep_or_step(wait).await;
@@ -330,14 +379,7 @@ async fn keep_fresh(
 }
 
 async fn renewed(api: &Channel, seat: &Seat, key: &Key) -> anyhow::Result<HashMap<String, String>> {
-    let user = Request { common_name: format!("{WITNESS}{}", seat.name), ..Request::default() };
-    let request = ServerRequest {
-        token: String::new(),
-        name: seat.name.clone(),
-        peer_url: seat.peer_url.clone(),
-        machine: key.ask(&user)?.into(),
-        witness: true,
-    };
+    let request = seat.renewal(key)?;
     let answer = JoinClient::new(api.clone()).server(request).await.map_err(Status::from)?;
     Ok(answer.into_inner().files)
 }

@@ -6,6 +6,7 @@ pub mod allocation;
 pub mod csi;
 pub mod duration;
 pub mod endpoints;
+pub mod expiry;
 pub mod field_validation;
 pub mod fnv;
 #[cfg(test)]

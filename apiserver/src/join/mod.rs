@@ -1,6 +1,7 @@
 //! How a machine becomes a node or a server: `skiff.join.v1.Join`. A bootstrap token (or, later, the node's own
 //! certificate) is turned into certificates for keys that never left the machine. `token` and `plan` decide.
 
+mod expired;
 mod ingress;
 mod plan;
 pub mod revoked;
@@ -40,6 +41,7 @@ use crate::authn::{self, User, impersonation};
 use crate::storage::Storage;
 use skiff_kit::connections::Connection;
 
+pub use expired::RenewalNonce;
 pub use plan::{node_ips, taken};
 use revoked::{Revoked, Shown};
 use token::MemberRole;
@@ -166,8 +168,9 @@ pub struct JoinHandler {
 /// A client that requests certificates and has authenticated with one.
 struct Client {
     user: Arc<User>,
-    /// Of the certificate's public key.
-    key_hash: String,
+    certificate: Arc<Shown>,
+    /// True if it has sent an `ExpiredCertificate`.
+    has_expired: bool,
     /// The source address of its connection.
     address: Option<IpAddr>,
 }
@@ -180,10 +183,23 @@ impl Client {
         let certified = extensions.get::<Arc<User>>().zip(extensions.get::<Arc<Shown>>());
         Ok(certified.map(|(user, shown)| Self {
             user: user.clone(),
-            key_hash: shown.leaf.key_hash.clone(),
-            address: extensions.get::<Arc<Connection>>().map(|connection| connection.address),
+            certificate: shown.clone(),
+            has_expired: false,
+            address: source_address(request),
         }))
     }
+
+    fn check_key(&self, asked: &Asked) -> Result<(), Status> {
+        if self.certificate.leaf.key_hash == asked.key_hash {
+            return Ok(());
+        }
+        let why = "a machine can renew only the key of the certificate that it authenticates with";
+        Err(Status::new(reason::FORBIDDEN, why))
+    }
+}
+
+fn source_address<T>(request: &Request<T>) -> Option<IpAddr> {
+    request.extensions().get::<Arc<Connection>>().map(|connection| connection.address)
 }
 
 #[tonic::async_trait]
@@ -208,14 +224,32 @@ impl Join for JoinHandler {
             Some(challenge) => self.prove_ca(challenge, &ca_pem).await?,
             None => Bytes::new(),
         };
-        Ok(Response::new(ClusterResponse { ca_pem, now, version, epoch, virtual_ip, ca_proof }))
+        let renewal_nonce = match request.extensions().get::<Arc<RenewalNonce>>() {
+            Some(nonce) if request.get_ref().wants_renewal_nonce => nonce.issue()?,
+            _ => String::new(),
+        };
+        Ok(Response::new(ClusterResponse {
+            ca_pem,
+            now,
+            version,
+            epoch,
+            virtual_ip,
+            ca_proof,
+            renewal_nonce,
+        }))
     }
 
     async fn node(
         &self,
         request: Request<NodeRequest>,
     ) -> Result<Response<NodeResponse>, tonic::Status> {
-        let client = Client::of(&request)?;
+        let NodeRequest { name, expired, .. } = request.get_ref();
+        let client = match expired {
+            Some(expired) => {
+                Some(self.expired_client(&request, expired, &format!("system:node:{name}"))?)
+            }
+            None => Client::of(&request)?,
+        };
         Ok(self.take_in(client, request.into_inner()).await.map(Response::new)?)
     }
 
@@ -231,8 +265,14 @@ impl Join for JoinHandler {
         &self,
         request: Request<ServerRequest>,
     ) -> Result<Response<ServerResponse>, tonic::Status> {
-        let user = Client::of(&request)?.map(|client| client.user);
-        Ok(self.take_in_server(user.as_deref(), request.into_inner()).await.map(Response::new)?)
+        let ServerRequest { name, expired, .. } = request.get_ref();
+        let client = match expired {
+            Some(expired) => {
+                Some(self.expired_client(&request, expired, &format!("{WITNESS}{name}"))?)
+            }
+            None => Client::of(&request)?,
+        };
+        Ok(self.take_in_server(client, request.into_inner()).await.map(Response::new)?)
     }
 
     async fn servers(
@@ -315,9 +355,8 @@ impl JoinHandler {
         let asked =
             |der: &[u8]| Asked::read(der).map_err(|error| Status::bad_request(error.to_string()));
         let (mut client, serving) = (asked(&request.client)?, asked(&request.serving)?);
-        if renewing.as_ref().is_some_and(|renewing| renewing.key_hash != client.key_hash) {
-            let why = "a node can renew only the key of the certificate that it authenticates with";
-            return Err(Status::new(reason::FORBIDDEN, why));
+        if let Some(renewing) = &renewing {
+            renewing.check_key(&client)?;
         }
         let reserved = self.config.reserved();
         let candidate = plan::Candidate {
@@ -325,14 +364,23 @@ impl JoinHandler {
             key: &client.key_hash,
             addresses: &serving.names.ips,
             reserved: &reserved,
-            renews_from: renewing.and_then(|renewing| renewing.address),
+            renews_from: renewing.as_ref().and_then(|renewing| renewing.address),
         };
-        plan::check(&candidate, nodes(&self.nodes().await?))?;
+        let registered = self.nodes().await?;
+        let expired = renewing.as_ref().filter(|renewing| renewing.has_expired);
+        if expired.is_some() {
+            plan::check_bound(&candidate, nodes(&registered))?;
+        }
+        plan::check(&candidate, nodes(&registered))?;
         let common_name = format!("system:node:{}", request.name);
         client.generation = self.revoked.generation(&common_name);
         if client.generation.is_none() {
             let why = format!("certificates of node {} were revoked just now", request.name);
             return Err(Status::unavailable(why));
+        }
+        // The new generation would outlive a revocation that arrived during this request.
+        if let Some(renewing) = &renewing {
+            self.revoked.check(&renewing.certificate)?;
         }
         let ca = self.config.ca.borrow().clone();
         if !known {
@@ -348,7 +396,8 @@ impl JoinHandler {
             let signed = ca.sign(asked, names, usage, self.config.lifetime);
             signed.map_err(Status::internal)
         };
-        tracing::info!(node = request.name, renewed = known, "issued node certificates");
+        let expired = expired.is_some();
+        tracing::info!(node = request.name, renewed = known, expired, "issued node certificates");
         Ok(NodeResponse {
             ca_pem: ca.cert_pem.clone(),
             client_pem: sign(&client, &names, Usage::Client)?,
@@ -359,11 +408,12 @@ impl JoinHandler {
 
     async fn take_in_server(
         &self,
-        user: Option<&User>,
+        client: Option<Client>,
         request: ServerRequest,
     ) -> Result<ServerResponse, Status> {
         let own = format!("{WITNESS}{}", request.name);
-        let known = user.is_some_and(|user| user.name == own);
+        let renewing = client.filter(|client| client.user.name == own);
+        let known = renewing.is_some();
         let role = match known {
             true => MemberRole::Witness,
             false => {
@@ -385,7 +435,10 @@ impl JoinHandler {
             let why = format!("{address} is the API's virtual IP: give this host another address");
             return Err(Status::bad_request(why));
         }
-        if known {
+        if let Some(renewing) = renewing {
+            if renewing.has_expired {
+                renewing.check_key(&machine)?;
+            }
             let files = servers.vouch(name, address, &machine).await?;
             return Ok(ServerResponse { files, ..ServerResponse::default() });
         }

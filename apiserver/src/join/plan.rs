@@ -78,6 +78,28 @@ pub fn check(candidate: &Candidate<'_>, nodes: impl Iterator<Item = Node>) -> Re
     Ok(())
 }
 
+/// An expired certificate counts only while its Node exists and is bound to the same key.
+pub fn check_bound(
+    candidate: &Candidate<'_>,
+    mut nodes: impl Iterator<Item = Node>,
+) -> Result<(), Status> {
+    let name = candidate.name;
+    let rejoin = "start this machine with a token from `skiff token create`";
+    let Some(node) = nodes.find(|node| node.metadata.name == name) else {
+        let why = format!("node {name} does not exist: {rejoin}");
+        return Err(Status::new(reason::FORBIDDEN, why));
+    };
+    let why = match node.metadata.annotations.get(MACHINE_KEY).map(String::as_str) {
+        Some(key) if key == candidate.key => return Ok(()),
+        Some("") => format!("the key of node {name} is revoked: {rejoin}"),
+        _ => format!(
+            "node {name} belongs to another machine: to replace that machine, run `skiff delete \
+             node {name}`, and {rejoin}"
+        ),
+    };
+    Err(Status::new(reason::FORBIDDEN, why))
+}
+
 /// Whether a machine may be the server that it says it is. One that is known by a key of its own is an agent.
 pub fn check_server(
     name: &str,

@@ -90,6 +90,10 @@ impl Revoked {
                 "the certificate of node {node} is revoked: to join again, start that machine with a token (skiff \
                  token create)"
             ),
+            None if user.starts_with(super::WITNESS) => format!(
+                "the certificate of {user} is revoked: to join again, start that machine with a token (skiff token \
+                 create --role witness)"
+            ),
             None if is_ahead(&list, user, seconds(SystemTime::now())) => format!(
                 "the certificates of {user} were revoked while the clock was ahead: use another user name, or a \
                  CertificateSigningRequest"

@@ -10,6 +10,8 @@ use skiff_store::Store;
 use super::*;
 use crate::core::Core;
 
+mod expired;
+
 async fn handler(dir: &Path) -> (Arc<FakeApi>, JoinHandler) {
     let api = FakeApi::new();
     let ca = Ca::load_or_create(dir, "cluster-ca").expect("a CA");
@@ -57,6 +59,7 @@ fn request(dir: &Path, token: &str) -> NodeRequest {
         client: asked.clone().into(),
         serving: asked.into(),
         taints: vec!["lab=true:NoSchedule".into()],
+        expired: None,
     }
 }
 
@@ -108,7 +111,11 @@ async fn a_token_makes_a_node_and_nothing_else() {
     // The node renews by what it is; another one may not do it for it.
     let renew = |name: &str, key_hash: &str| {
         let user = Arc::new(User::new(name, &["system:nodes"]));
-        let client = Client { user, key_hash: key_hash.into(), address: None };
+        let der = CertificateDer::from_pem_slice(joined.client_pem.as_bytes()).expect("PEM");
+        let mut certificate = Shown::read(&der).expect("a certificate");
+        certificate.leaf.key_hash = key_hash.into();
+        let certificate = Arc::new(certificate);
+        let client = Client { user, certificate, has_expired: false, address: None };
         handler.take_in(Some(client), request(dir.path(), ""))
     };
     let key = key_hash(&joined.client_pem).expect("a key");

@@ -23,7 +23,7 @@ const FORGOTTEN: &str = "removed";
 const SETTINGS: &str = "settings.json";
 
 pub struct Credentials {
-    data_dir: PathBuf,
+    pub(super) data_dir: PathBuf,
     pub ca_pem: String,
     key_pem: String,
     pub(super) client_pem: String,
@@ -198,10 +198,6 @@ impl Credentials {
         Ok(key_hash(&self.client_pem)?)
     }
 
-    pub fn has_expired(&self) -> anyhow::Result<bool> {
-        Ok(pki::expires_at(&self.client_pem)? <= SystemTime::now())
-    }
-
     /// How long until its certificate begins to be valid. `None`: it has begun.
     pub fn valid_in(&self, now: SystemTime) -> anyhow::Result<Option<Duration>> {
         let begins = pki::fresh_during(&self.client_pem)?.start;
@@ -249,6 +245,7 @@ pub fn request(
         client: key.ask(&client)?.into(),
         serving: key.ask(&serving)?.into(),
         taints: Vec::new(),
+        expired: None,
     })
 }
 

@@ -160,7 +160,8 @@ impl Guard {
             std::future::ready(link.ok_or_else(|| io::ErrorKind::ConnectionReset.into()))
         }));
         let epoch = self.known.lock().clone();
-        Ok(client.cluster(ClusterRequest { epoch, challenge: None }).await?.into_inner().epoch)
+        let request = ClusterRequest { epoch, ..ClusterRequest::default() };
+        Ok(client.cluster(request).await?.into_inner().epoch)
     }
 
     async fn offered_epoch(
@@ -201,6 +202,15 @@ impl Guard {
             }
             (Verdict::Newer, Some(offered)) => {
                 self.adopt(&offered, known.is_some());
+                *known = Some(offered);
+                Ok(())
+            }
+            // A connection without a client certificate got the epoch without its proof.
+            (Verdict::Current, Some(offered))
+                if !offered.proof.is_empty()
+                    && known.as_ref().is_some_and(|known| known.proof.is_empty()) =>
+            {
+                self.adopt(&offered, false);
                 *known = Some(offered);
                 Ok(())
             }

@@ -7,20 +7,22 @@ use std::time::SystemTime;
 
 use anyhow::Context;
 use skiff_client::dial::Dialer;
-use skiff_client::grpc::channel;
+use skiff_client::grpc::{Channel, channel};
 use skiff_kit::pki::Identity;
 use skiff_kit::pki::signing::key_hash;
 use skiff_kit::tls::client_config;
 use skiff_proto::Status;
 use skiff_proto::grpc::join::join_client::JoinClient;
+use skiff_proto::grpc::join::{NodeRequest, NodeResponse};
 use skiff_proto::model::Taint;
 
 use super::credentials::{self, Credentials, Stored};
 use super::guard::Guard;
 use super::removed::Removed;
+use crate::expired::{Rejected, Renewal, RetiredCa, is_current};
 use crate::join::{
-    ANSWER_WITHIN, Failure, MAX_CLOCK_DIFFERENCE, clock_difference, refused, retried, seconds_now,
-    server_clock, short, trusted, trusted_ca,
+    ANSWER_WITHIN, Failure, clock_difference, refused, retried, seconds_now, server_clock, short,
+    trusted, trusted_ca,
 };
 use crate::token::Token;
 
@@ -47,20 +49,31 @@ struct Standing {
 
 /// Fails with [`Removed`] if a server rejects the stored certificate.
 pub async fn credentials(config: &NodeSettings) -> anyhow::Result<Credentials> {
+    let error = match stored_credentials(config).await.map_err(removed_if_revoked) {
+        Ok(Some(member)) => return Ok(member),
+        Ok(None) => return with_token(config).await,
+        Err(error) => error,
+    };
+    if config.token.is_none() || !(error.is::<Rejected>() || error.is::<RetiredCa>()) {
+        return Err(error);
+    }
+    let why = error.root_cause().to_string();
+    tracing::warn!("{why}; trying the token");
+    with_token(config).await.with_context(|| format!("{why}. The configured token failed too"))
+}
+
+/// `None` if only a token helps.
+async fn stored_credentials(config: &NodeSettings) -> anyhow::Result<Option<Credentials>> {
     match Credentials::load(&config.data_dir) {
         Stored::None => {}
         Stored::Complete(member) => {
             check_cluster(&member, config.token.as_ref())?;
-            if let Some(member) =
-                by_certificate(config, *member).await.map_err(removed_if_revoked)?
-            {
-                return Ok(member);
-            }
+            return by_certificate(config, *member).await;
         }
         Stored::Renewable { ca_hash, identity, damage } => {
             tracing::warn!("{damage}; requesting it from a server");
             let standing = Standing { ca_hash, token: String::new(), identity: Some(identity) };
-            return retried(|| join(config, &standing)).await.map_err(removed_if_revoked);
+            return retried(|| join(config, &standing)).await.map(Some);
         }
         Stored::Damaged(damage) if config.token.is_none() => anyhow::bail!(
             "{damage}. Nothing was changed. Put the file back, or start the agent with a token from `skiff token create`"
@@ -70,6 +83,10 @@ pub async fn credentials(config: &NodeSettings) -> anyhow::Result<Credentials> {
             credentials::remove_damaged_key(&config.data_dir);
         }
     }
+    Ok(None)
+}
+
+async fn with_token(config: &NodeSettings) -> anyhow::Result<Credentials> {
     let token = config.token.clone().context(
         "a token is required to join: run `skiff token create` on a server and pass the result as --token",
     )?;
@@ -78,10 +95,10 @@ pub async fn credentials(config: &NodeSettings) -> anyhow::Result<Credentials> {
     retried(|| join(config, &standing)).await
 }
 
-fn removed_if_revoked(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref::<Status>() {
-        Some(status) if is_revoked(&error) => Removed(status.to_string()).into(),
-        _ => error,
+pub(super) fn removed_if_revoked(error: anyhow::Error) -> anyhow::Error {
+    match revocation(&error) {
+        Some(status) => Removed(status.to_string()).into(),
+        None => error,
     }
 }
 
@@ -100,39 +117,30 @@ fn check_cluster(member: &Credentials, token: Option<&Token>) -> anyhow::Result<
     }
 }
 
-/// Goes on with the certificate of before. `None`: it has expired, is not valid yet, or is for another name.
+/// Uses or renews the stored certificate. `None` if it is for another name.
 async fn by_certificate(
     config: &NodeSettings,
     member: Credentials,
 ) -> anyhow::Result<Option<Credentials>> {
-    if member.has_expired()? {
-        // It may only look so.
-        retried(|| async {
-            clock_fault(config).await.map_or(Ok(()), |why| Err(Failure::Later(why)))
-        })
-        .await?;
-    }
-    let valid = !member.has_expired()?;
-    if valid && member.serves_as(&config.node_name, config.node_ip)? {
-        let (member, server) =
-            tokio::join!(up_to_date(config, member), server_clock(&config.servers));
-        let member = member?;
-        // Without a server nobody can tell whether the certificate or this machine's clock is wrong.
-        let Some(server) = server else { return Ok(Some(member)) };
-        if let Some(why) = clock_difference(seconds_now(), server) {
-            tracing::warn!("{why}");
-        } else if member.valid_in(SystemTime::now() + MAX_CLOCK_DIFFERENCE)?.is_some() {
-            tracing::warn!(
-                "this node's certificate is not valid yet because it was signed while the clocks were ahead; the \
-                 node must rejoin"
-            );
-            return Ok(None);
-        }
-        return Ok(Some(member));
-    }
-    tracing::info!("this node's name or address has changed, or its certificate has expired");
-    if !valid || !member.is_named(&config.node_name)? {
+    if !member.is_named(&config.node_name)? {
+        tracing::info!("this node's name has changed");
         return Ok(None);
+    }
+    if !member.serves_as(&config.node_name, config.node_ip)? {
+        tracing::info!("this node's address has changed");
+    } else if is_current(&member.client_pem) {
+        let (member, fault) = tokio::join!(up_to_date(config, member), clock_fault(config));
+        if let Some(why) = fault {
+            tracing::warn!("{why}");
+        }
+        return member.map(Some);
+    } else if !has_server_with_same_time(config).await {
+        // The pods must not wait for a server or for NTP. The running agent renews the certificate.
+        tracing::warn!(
+            "this node's certificate is not valid at this host's time, and will be renewed when a server with the \
+             same time responds"
+        );
+        return Ok(Some(member));
     }
     let (ca_hash, identity) = (key_hash(&member.ca_pem)?, Some(member.client()));
     let standing = Standing { ca_hash, token: String::new(), identity };
@@ -141,7 +149,15 @@ async fn by_certificate(
 
 /// Whether a server has refused this machine's certificate, as after `skiff delete node`.
 fn is_revoked(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Status>().is_some_and(|status| status.code == 401)
+    revocation(error).is_some()
+}
+
+fn revocation(error: &anyhow::Error) -> Option<&Status> {
+    let status = match error.downcast_ref::<Rejected>() {
+        Some(Rejected::ByServer(status)) => status,
+        _ => error.downcast_ref::<Status>()?,
+    };
+    Some(status).filter(|status| status.code == 401)
 }
 
 /// With the settings that the cluster has now: its servers may have been started with others since the machine joined.
@@ -174,17 +190,44 @@ async fn up_to_date(config: &NodeSettings, member: Credentials) -> anyhow::Resul
 }
 
 async fn join(config: &NodeSettings, standing: &Standing) -> Result<Credentials, Failure> {
-    let dialer = trusted(&config.servers, &standing.ca_hash, standing.identity.as_ref()).await?;
     let (name, address) = (&config.node_name, config.node_ip);
     let request = credentials::request(&config.data_dir, &standing.token, name, &[address]);
     let mut request = request.map_err(Failure::Final)?;
     request.taints = config.node_taints.iter().map(taint).collect();
-    let answer = JoinClient::new(channel(dialer)).node(request).await;
-    let answer = answer.map_err(|status| refused(status.into()))?.into_inner();
+    let answer = match standing.identity.as_ref() {
+        Some(identity) if !is_current(&identity.cert_pem) => {
+            let renewal = Renewal {
+                servers: &config.servers,
+                ca_hash: &standing.ca_hash,
+                identity,
+                reset: config.data_dir.join("agent").display().to_string(),
+            };
+            renew_expired(&renewal, &config.guard, request).await?
+        }
+        identity => {
+            let dialer = trusted(&config.servers, &standing.ca_hash, identity).await?;
+            let answer = JoinClient::new(channel(dialer)).node(request).await;
+            answer.map_err(|status| refused(status.into()))?.into_inner()
+        }
+    };
     let member = Credentials::keep(&config.data_dir, answer, SystemTime::now());
     let member = member.map_err(Failure::Final)?;
     tracing::info!(node = name, %address, address_source = config.address_source, "joined the cluster");
     Ok(member)
+}
+
+/// It goes through the guard, because only a current server may say that this node was removed.
+pub(super) async fn renew_expired(
+    renewal: &Renewal<'_>,
+    guard: &Arc<Guard>,
+    request: NodeRequest,
+) -> Result<NodeResponse, Failure> {
+    let call = |mut client: JoinClient<Channel>, expired| async move {
+        client.node(NodeRequest { expired: Some(expired), ..request }).await
+    };
+    let response = renewal.attempt(|dialer| guard.channel(dialer), call).await?;
+    tracing::info!("renewed this node's expired certificate");
+    Ok(response)
 }
 
 fn taint(taint: &Taint) -> String {
@@ -195,4 +238,9 @@ fn taint(taint: &Taint) -> String {
 async fn clock_fault(config: &NodeSettings) -> Option<String> {
     let server = server_clock(&config.servers).await?;
     clock_difference(seconds_now(), server)
+}
+
+async fn has_server_with_same_time(config: &NodeSettings) -> bool {
+    let server = server_clock(&config.servers).await;
+    server.is_some_and(|server| clock_difference(seconds_now(), server).is_none())
 }

@@ -22,7 +22,10 @@ use skiff_proto::{Status, resource};
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
+use super::guard::Guard;
+use super::join::{removed_if_revoked, renew_expired};
 use crate::certificates::RotateSignal;
+use crate::expired::{Rejected, Renewal, is_current};
 
 /// To a machine whose clock is far ahead every certificate looks old. It asks no more often than this.
 const LEAST_BETWEEN_RENEWALS: Duration = Duration::from_secs(20);
@@ -47,20 +50,25 @@ impl NodeCertificates {
 pub struct Server {
     pub channel: Channel,
     pub api: Arc<dyn Api>,
+    /// The value of `--server`, and the guard of `channel`. An expired certificate needs a
+    /// connection of its own.
+    pub urls: Vec<String>,
+    pub guard: Arc<Guard>,
 }
 
-/// `on_attempt` gets the error of each attempt, or `None`.
+/// `on_attempt` gets the error of each attempt, or `None`. It fails if a server rejects the expired
+/// certificate, with [`Removed`](super::removed::Removed) if that is revoked.
 pub async fn forever(
     mut member: Credentials,
     shown: NodeCertificates,
     server: Server,
     on_attempt: impl Fn(Option<&anyhow::Error>),
     shutdown: CancellationToken,
-) {
+) -> anyhow::Result<()> {
     let work = async {
         let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         // While two authorities are trusted the cluster waits to hear that this node has certificates of the new one.
-        let mut due = certificates(&member.ca_pem).count() > 1;
+        let mut due = certificates(&member.ca_pem).count() > 1 || !is_current(&member.client_pem);
         let mut asked = RotateSignal::listen();
         loop {
             tokio::select! {
@@ -77,6 +85,7 @@ pub async fn forever(
                     (member, due) = (renewed, false);
                     backoff.reset();
                 }
+                Err(error) if error.is::<Rejected>() => return removed_if_revoked(error),
                 Err(error) => {
                     let wait = backoff.next();
                     tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
@@ -86,7 +95,7 @@ pub async fn forever(
             }
         }
     };
-    shutdown.run_until_cancelled(work).await;
+    shutdown.run_until_cancelled(work).await.map_or(Ok(()), Err)
 }
 
 /// Returns when a certificate that another machine has issued is to be renewed: it is old, or it is
@@ -121,8 +130,22 @@ async fn renew(
     shown: &NodeCertificates,
     server: &Server,
 ) -> anyhow::Result<Credentials> {
-    let answer = JoinClient::new(server.channel.clone()).node(member.renewal()?).await;
-    let answer = answer.map_err(Status::from)?.into_inner();
+    let request = member.renewal()?;
+    let answer = if is_current(&member.client_pem) {
+        let answer = JoinClient::new(server.channel.clone()).node(request).await;
+        answer.map_err(Status::from)?.into_inner()
+    } else {
+        let mut urls = server.urls.clone();
+        let learned = super::servers::kept_urls(&member.data_dir);
+        urls.extend(learned.filter(|url| !server.urls.contains(url)));
+        let renewal = Renewal {
+            servers: &urls.join(","),
+            ca_hash: &key_hash(&member.ca_pem)?,
+            identity: &member.client(),
+            reset: member.data_dir.join("agent").display().to_string(),
+        };
+        renew_expired(&renewal, &server.guard, request).await?
+    };
     let renewed = member.renewed(answer)?;
     shown.trust.replace(&renewed.ca_pem)?;
     shown.client.replace(&renewed.client())?;

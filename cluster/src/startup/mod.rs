@@ -123,6 +123,7 @@ impl Startup {
             peer_url: settings.peer_url(),
             machine: machine_key(data_dir, &settings.node_name)?.0.into(),
             witness: false,
+            expired: None,
         };
         let response = retried(|| async {
             let dialer = trusted(servers, &trusted_ca(servers, token).await?, None).await?;

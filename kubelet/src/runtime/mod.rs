@@ -78,7 +78,7 @@ use self::connection::Connection;
 pub use self::images::archive::STORED_BLOB_PREFIX;
 pub use self::images::archive::format::{FormatError, TarStream};
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
-pub use self::images::registry::CLUSTER_REGISTRY_HEADER;
+pub use self::images::registry::{CLUSTER_REGISTRY_HEADER, registry_tls_settings};
 use crate::host::keyed_mutex::KeyedMutex;
 use crate::metrics::runtime_operation as timed;
 use crate::ports::{

@@ -8,6 +8,7 @@ mod generation;
 pub mod key;
 pub mod request;
 pub mod signing;
+mod validity;
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -20,6 +21,8 @@ use rcgen::{
 };
 use skiff_host::file::{self, Survives};
 use time::OffsetDateTime;
+
+pub use self::validity::Validity;
 
 /// How long an authority is valid.
 pub const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);

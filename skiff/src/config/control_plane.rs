@@ -36,8 +36,32 @@ pub struct ControlPlane {
     /// Those of `LEADING_PARTS` that this server does not run.
     pub lacks: Vec<&'static str>,
     pub kubeconfig: PathBuf,
+    pub certificate_files: CertificateFiles,
 }
 skiff_kit::debug_only!(ControlPlane: settings);
+
+/// The files with certificates that the user has supplied, each with its flag.
+#[derive(Clone)]
+pub struct CertificateFiles {
+    pub cas: Vec<(&'static str, Option<PathBuf>)>,
+    pub chains: Vec<(&'static str, Option<PathBuf>)>,
+    pub authentication_config: Option<PathBuf>,
+}
+
+impl CertificateFiles {
+    fn new(args: &ServerArgs) -> Self {
+        Self {
+            cas: vec![
+                ("--datastore-cafile", args.datastore.datastore_cafile.clone()),
+                ("--oidc-ca-file", args.oidc.oidc_ca_file.clone()),
+                ("--acme-ca-file", args.acme.acme_ca_file.clone()),
+                ("--s3-endpoint-ca", args.s3.s3_endpoint_ca.clone()),
+            ],
+            chains: vec![("--datastore-certfile", args.datastore.datastore_certfile.clone())],
+            authentication_config: args.oidc.authentication_config.clone(),
+        }
+    }
+}
 
 pub enum Store {
     Embedded(Arc<Embedded>),
@@ -110,6 +134,7 @@ impl ControlPlane {
                 .map(|(name, _)| name)
                 .collect(),
             kubeconfig: args.api.write_kubeconfig.clone().unwrap_or_else(|| KUBECONFIG.into()),
+            certificate_files: CertificateFiles::new(args),
         }
     }
 }

@@ -10,6 +10,7 @@ use skiff_client::dial::Dialer;
 use skiff_client::grpc::Channel;
 use skiff_client::{Api, GrpcApi};
 use skiff_cluster::claims::Claims;
+use skiff_cluster::expiry::publish::Machine;
 use skiff_cluster::node::credentials::Credentials;
 use skiff_cluster::node::guard::Guard;
 use skiff_cluster::node::holder::{Duplicate, Holder};
@@ -31,6 +32,7 @@ use super::access::Access;
 use super::address::Tracker;
 use super::conditions::Conditions;
 use super::data_plane::RemoteApi;
+use super::expiry;
 use super::node::{Identity, Links};
 use super::process::{Process, init_logging, remove_leftovers};
 use super::retired::Lifecycle;
@@ -170,15 +172,16 @@ async fn run_as(
         CLIENT_CERTIFICATE.renewal_errors.increment();
         SERVING_CERTIFICATE.renewal_errors.increment();
     });
+    let urls = args.server.clone();
     let api = graph.add("connection", (), move |(), part| async move {
         // The other components start from the offline cache, and wait for a server by themselves.
         part.ready_with(Access::Remote(kept.clone(), None))();
         let shown = renew::NodeCertificates { client, serving, trust };
-        let server = renew::Server { channel: channel.clone(), api: api.clone() };
+        let server = renew::Server { channel: channel.clone(), api: api.clone(), urls, guard };
+        let renewal = renew::forever(member, shown, server, on_renewal, part.shutdown.clone());
         let told = api.clone();
         let works = async {
             tokio::join!(
-                renew::forever(member, shown, server, on_renewal, part.shutdown.clone()),
                 tunnels::keep(callers, links, part.shutdown.clone()),
                 servers::follow(api, dialer, Some(data_dir), part.shutdown.clone()),
                 kept.keep(part.shutdown.clone()),
@@ -186,11 +189,15 @@ async fn run_as(
         };
         tokio::select! {
             _ = works => Ok(()),
+            Err(rejected) = renewal => Err(rejected),
             why = version::too_far(&channel) => Err(why),
             status = removed::told(&*told) => Err(Removed(status.to_string()).into()),
             duplicate = holder.hold() => Err(duplicate.into()),
         }
     });
+    let expiring = expiry::of_client(&components, || None);
+    let machine = Machine { name: common.node_name.clone(), api_address: None };
+    graph.add("expiry", api.clone(), expiry::publisher(machine, expiring));
     tracing::info!(node = common.node_name, address = %common.addresses.node_ip, address_source = common.addresses.choice.to_string(), server = args.servers(), "starting");
     let links = Links { calls: Some(calls), conditions, ..Links::default() };
     let (servers, lost) = (args.server.clone(), links.address_lost.clone());

@@ -10,6 +10,7 @@ mod conditions;
 mod data_plane;
 mod disposable;
 pub mod envtest;
+mod expiry;
 mod guard;
 mod health;
 mod leaders;

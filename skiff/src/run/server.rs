@@ -7,6 +7,7 @@ use skiff_client::GrpcApi;
 use skiff_client::dial::Dialer;
 use skiff_cluster::certificates::{Identities, LiveCertificates};
 use skiff_cluster::claims::Claims;
+use skiff_cluster::expiry::publish::Machine;
 use skiff_cluster::join::towards;
 use skiff_cluster::node::renew::NodeCertificates;
 use skiff_cluster::startup::Startup;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::address::Tracker;
 use super::components::{Start, add_control_plane};
 use super::data_plane::RemoteApi;
+use super::expiry;
 use super::node::{Identity, Links};
 use super::process::{Process, init_logging, remove_leftovers};
 use super::retired::Lifecycle;
@@ -155,6 +157,7 @@ async fn run_with(
     };
     let (mut graph, mut links, renew) =
         (Graph::default(), Links::default(), Arc::new(Notify::new()));
+    let expiring = expiry::of_server(&control_plane, &components, certificates.authority());
     let tokens_key_pem = identities.tokens_key_pem.clone();
     let start = Start { startup, tokens, certificates: certificates.clone(), tokens_key_pem };
     let lost = links.address_lost.clone();
@@ -167,6 +170,9 @@ async fn run_with(
         lost.subscribe(),
         &links.conditions,
     );
+    let machine =
+        Machine { name: settings.node_name.clone(), api_address: Some(settings.api_address()) };
+    graph.add("expiry", server.api.clone(), expiry::publisher(machine, expiring));
     links.several = Some(server.several);
     tracing::info!(node = common.node_name, address = %settings.node_ip, address_source = common.addresses.choice.to_string(), data = %settings.data_dir.display(), "starting");
     let admin = Live::new(&identities.admin)?;

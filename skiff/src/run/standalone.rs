@@ -12,6 +12,7 @@ use skiff_client::dial::Dialer;
 use skiff_client::grpc::{Channel, Server};
 use skiff_cluster::claims::Claims;
 use skiff_cluster::clock::until_outside;
+use skiff_cluster::expiry::inventory;
 use skiff_cluster::node::guard::Guard;
 use skiff_cluster::node::renew::{self, others_trusted};
 use skiff_cluster::node::{servers, version};
@@ -22,6 +23,7 @@ use skiff_kit::tls::{Live, Trust};
 
 use super::access::Access;
 use super::address::Tracker;
+use super::expiry;
 use super::node::{self, Links};
 use super::process::{Process, init_logging, remove_leftovers};
 use super::retired::Lifecycle;
@@ -89,6 +91,9 @@ async fn over_the_api(global: &Global, role: Standalone) -> anyhow::Result<()> {
         reads_secrets: components.ingress.is_some(),
         key: None,
     };
+    let client = shown.clone();
+    let _expiring =
+        expiry::of_client(&components, move || inventory::kubeconfig(&client.pem().cert_pem));
     let (mut graph, links, global) = (Graph::default(), Links::default(), global.clone());
     let api = graph.add("connection", (), move |(), part| async move {
         // The other components wait for a server by themselves.

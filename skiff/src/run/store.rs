@@ -26,6 +26,7 @@ pub async fn run(args: StoreArgs, ports: skiff_store::Ports) -> anyhow::Result<(
         return witness::run(&args).await;
     }
     let Settings { config, clients, peers, metrics, client_tls } = args.settings()?;
+    let _expiring = super::expiry::of_store(&args);
     let client_tls = client_tls.as_ref().map(|tls| rustls_config(tls, &args)).transpose()?;
     if let Some(tls) = &config.peer_tls {
         follow_files(&args.peer_cert_file, &args.peer_key_file, &tls.identity);

@@ -8,6 +8,7 @@ mod acme;
 mod address;
 mod authority;
 mod encryption;
+mod expiry;
 mod faults;
 mod firewall;
 mod lab;

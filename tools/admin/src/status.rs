@@ -22,8 +22,8 @@ use crate::server_conditions;
 #[derive(Debug, Args)]
 pub struct StatusArgs {}
 
-/// Returns 1 if nothing can be written, if a server or a node is down, or if a built-in component
-/// cannot do its job.
+/// Returns 1 if nothing can be written, if a server or a node is down, if a built-in component
+/// cannot do its job, or if a certificate has expired that skiff cannot renew.
 pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
@@ -88,6 +88,11 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         has_failure |= finding.cause != Cause::NodePressure;
     }
     has_failure |= print_server_conditions(&*api, &examined).await;
+    let kubeconfig = connect::who(global)?.server;
+    let mut expiry =
+        skiff_inspect::expiry::check(&*api, &kubeconfig, global.local.as_deref()).await;
+    expiry.warnings.extend(notes.warnings.into_iter().filter(|found| found.cause == Cause::Expiry));
+    has_failure |= print_expiry(&expiry);
     for what in notes.unchecked {
         print(format_args!("Not checked: {}\n", what.replace(char::is_control, " ")));
     }
@@ -103,6 +108,20 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Err(status) => print(format_args!("Cannot read the record of kept objects: {status}\n")),
     }
     Ok(i32::from(has_failure))
+}
+
+/// True if a certificate has expired.
+fn print_expiry(report: &skiff_inspect::expiry::Report) -> bool {
+    for finding in &report.failures {
+        print(format_args!("{}", why::render(finding)));
+    }
+    for finding in &report.warnings {
+        print(format_args!("Warning: {}", why::render(finding)));
+    }
+    if let Some(status) = &report.error {
+        print(format_args!("Cannot read the record of expiring certificates: {status}\n"));
+    }
+    !report.failures.is_empty()
 }
 
 /// Prints the failing components of servers that their Nodes do not show. True if any server has one.

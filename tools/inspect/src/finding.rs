@@ -34,6 +34,8 @@ pub enum Cause {
     Deletion,
     DnsBlocked,
     Evicted,
+    /// A certificate that skiff cannot renew by itself.
+    Expiry,
     Failed,
     Forbidden,
     Gate,

@@ -10,6 +10,7 @@ pub mod columns;
 pub mod describe;
 pub mod drain;
 pub mod errors;
+pub mod expiry;
 pub mod fields;
 mod finding;
 pub mod forward;

@@ -71,6 +71,12 @@ pub enum TokenError {
     Mapping(#[from] MappingError),
 }
 
+/// The URL and the `certificateAuthority` of each issuer in an AuthenticationConfiguration.
+pub fn issuer_cas(text: &str) -> Vec<(String, String)> {
+    let issuers = Configuration::decode(text).map(|config| config.jwt).unwrap_or_default();
+    issuers.into_iter().map(|jwt| (jwt.issuer.url, jwt.issuer.certificate_authority)).collect()
+}
+
 /// All configured issuers.
 pub struct Oidc {
     issuers: RwLock<Vec<Arc<Issuer>>>,

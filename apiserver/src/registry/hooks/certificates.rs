@@ -102,6 +102,13 @@ impl Signer {
         let wanted = object["spec"]["expirationSeconds"].as_u64().map(Duration::from_secs);
         let lifetime = wanted.map_or(join.lifetime, |wanted| wanted.min(join.lifetime));
         let ca = join.ca.borrow().clone();
+        // As in Kubernetes, the certificate ends with its CA at the latest.
+        let ca_end = skiff_kit::pki::expires_at(&ca.cert_pem).map_err(Status::internal)?;
+        let Ok(ca_left) = ca_end.duration_since(std::time::SystemTime::now()) else {
+            let why = "the cluster CA has expired: run `skiff cert rotate-ca`, then approve again";
+            return Err(Status::bad_request(why));
+        };
+        let lifetime = lifetime.min(ca_left);
         let encipherment = usages.contains(&ENCIPHERMENT);
         let pem = ca.sign_request(&asked, usage, encipherment, lifetime);
         let pem = pem.map_err(Status::internal)?;

@@ -51,6 +51,11 @@ impl Key {
         Ok(Self { pem, pair })
     }
 
+    pub fn from_pem(pem: &str) -> Result<Self, PkiError> {
+        let pair = super::key::private_key(pem).map_err(|e| fault("of this machine", e))?;
+        Ok(Self { pem: pem.to_owned(), pair })
+    }
+
     /// DER of a signing request.
     pub fn ask(&self, request: &Request) -> Result<Vec<u8>, PkiError> {
         let asked = leaf(request).and_then(|params| {

@@ -4,16 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
-use rustls::Error;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::{CertificateError, Error};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::sync::watch;
 
 use super::bundle::Vouched;
 use super::verifier::{self, Chain};
 use super::{ClientAuth, TlsError, as_version_3, config, peer, readable, roots};
+use crate::pki::{BACKDATE, Validity};
 
 /// Whom one believes.
 #[derive(Debug)]
@@ -100,6 +101,15 @@ impl Trust {
         self.current().servers.verify(chain, name, now)
     }
 
+    /// Verifies a client's certificate as of its issue, so it accepts one that has expired since.
+    /// The caller must check that the client holds the key.
+    pub fn verify_client_as_issued(&self, chain: Chain<'_>) -> Result<(), Error> {
+        let validity = Validity::of_der(chain.0).map_err(|_| CertificateError::BadEncoding)?;
+        let issued = validity.not_after.min(validity.not_before + BACKDATE);
+        let issued = issued.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        self.verify_client(chain, UnixTime::since_unix_epoch(issued))
+    }
+
     /// A client's verifier, which follows changes of the CAs.
     pub fn of_servers(self: Arc<Self>) -> Arc<dyn ServerCertVerifier> {
         verifier::of_servers(move |chain, name, now| self.verify_server(chain, name, now))
@@ -121,7 +131,7 @@ impl Trust {
             // The client gets only a TLS alert, which does not name these causes.
             let is_unclear = matches!(
                 error,
-                Error::Other(_) | Error::InvalidCertificate(rustls::CertificateError::Other(_))
+                Error::Other(_) | Error::InvalidCertificate(CertificateError::Other(_))
             );
             let minute = now.as_secs() / 60;
             if is_unclear && WARNED.swap(minute, Ordering::Relaxed) != minute {

@@ -300,6 +300,7 @@ pub fn join_member(
         peer_url: lab.url(host, 2380),
         machine: key.ask(&Request::default()).expect("a CSR").into(),
         witness: false,
+        expired: None,
     };
     eventually("a change of members", TIMEOUT, || {
         let request = who.join_request(request.clone());

@@ -34,7 +34,7 @@ impl Witness {
         self.process = Some(command.spawn().expect("starts"));
     }
 
-    fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().expect("kills");
             process.wait().expect("ends");
@@ -46,7 +46,7 @@ impl Witness {
     }
 
     /// A member that is not ready to vote says so.
-    fn wait_for_its_vote(&self) {
+    pub fn wait_for_its_vote(&self) {
         let url = "http://127.0.0.1:2379/readyz";
         eventually("the witness to vote", SOON, || {
             let done = self.host.run("timeout", &["5", "busybox", "wget", "-qO-", url]);

@@ -5,6 +5,7 @@ pub mod plan;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -86,6 +87,7 @@ pub fn run(global: &Global, args: KubeconfigArgs) -> anyhow::Result<i32> {
         }
     }
     let identity = ca.issue(&request, LEAF_LIFETIME)?;
+    warn_if_ca_ends_first(&ca)?;
     let server = Server {
         url: args.server.or_else(|| virtual_url(&args.data_dir)).unwrap_or_else(|| local_url(&ca)),
         ca_pem: ca.cert_pem,
@@ -108,6 +110,20 @@ pub fn run(global: &Global, args: KubeconfigArgs) -> anyhow::Result<i32> {
         None => skiff_cli::out::print(format_args!("{}", kubeconfig.text()?)),
     }
     Ok(0)
+}
+
+/// kubectl rejects an expired CA. skiff's client accepts it, so that it can still rotate the CA.
+fn warn_if_ca_ends_first(ca: &Ca) -> anyhow::Result<()> {
+    let end = skiff_kit::pki::expires_at(&ca.cert_pem)?;
+    if end < SystemTime::now() + LEAF_LIFETIME {
+        skiff_cli::out::tell(format_args!(
+            "Warning: kubectl can use this kubeconfig only until {}, which is the end of the cluster CA. Run `{}`, \
+             then create it again.\n",
+            skiff_proto::Timestamp::seconds(end),
+            skiff_command::admin("cert rotate-ca")
+        ));
+    }
+    Ok(())
 }
 
 fn load_ca(tls: &Path) -> anyhow::Result<Ca> {

@@ -157,6 +157,11 @@ impl Why {
             }
             let (survey, objects) =
                 why::resolve(api, local, |facts| why::survey(facts, namespace)).await;
+            let kubeconfig = crate::connect::who(global)?.server;
+            let expiry =
+                skiff_inspect::expiry::check(&**api, &kubeconfig, local.map(|l| &**l)).await;
+            let survey = expiry.failures.into_iter().fold(survey, Survey::with);
+            let survey = expiry.warnings.into_iter().fold(survey, Survey::with_warning);
             return Ok((Report::Namespace(namespace, survey), objects));
         };
         let (object, diagnosis, objects) = match api.get(&target).await {

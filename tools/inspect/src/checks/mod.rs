@@ -10,6 +10,7 @@ mod container;
 mod deletion;
 mod dependency;
 pub mod endpoints;
+pub mod expiry;
 mod files;
 mod gateway;
 mod host_port;

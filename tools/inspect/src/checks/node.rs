@@ -6,7 +6,7 @@ use serde_json::Value;
 use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
 use skiff_proto::resource::NODES;
 
-use super::{Cause, Facts, Finding, component, ingress, local, path};
+use super::{Cause, Facts, Finding, component, expiry, ingress, local, path};
 use crate::fields::{condition, is_ready, items, name, number, text};
 use crate::snapshot::Query;
 
@@ -74,6 +74,7 @@ fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
     facts.checked("conditions");
     let reported = [ingress::down_on(facts, node), path::of_node(facts, node)];
     let reported = reported.into_iter().flatten().chain(component::failures(node));
+    let reported = reported.chain(expiry::of_node(facts, node));
     let down = rejects_pods(node).map(|down| with_contact(facts, node, down));
     down.into_iter().chain(network_problems(node)).chain(reported).collect()
 }

@@ -1,6 +1,6 @@
 //! Results as text for a terminal.
 
-use super::{Diagnosis, Finding, Problem, Survey, Verdict};
+use super::{Cause, Diagnosis, Finding, Problem, Survey, Verdict};
 use crate::fields::Reference;
 use crate::finding::{chain, label, line, render};
 
@@ -11,8 +11,11 @@ fn unchecked(all: &[String]) -> String {
 }
 
 fn warnings(all: &[Finding], here: &str) -> String {
-    let warning = |finding| {
-        let text = chain(finding, here, 0).replace("  Fix: ", "  If this is not intended: ");
+    let warning = |finding: &Finding| {
+        let mut text = chain(finding, here, 0);
+        if finding.cause != Cause::Expiry {
+            text = text.replace("  Fix: ", "  If this is not intended: ");
+        }
         format!("Warning: {text}")
     };
     all.iter().map(warning).collect()

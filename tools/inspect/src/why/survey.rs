@@ -101,6 +101,15 @@ impl Survey {
         self.problems.insert(0, Problem { root, affected: Vec::new(), affected_count: 0 });
         Self { verdict: Verdict::Broken, ..self }
     }
+
+    /// Adds a warning about the whole cluster.
+    pub fn with_warning(mut self, warning: Finding) -> Self {
+        self.warnings.push(warning);
+        if self.verdict == Verdict::Healthy {
+            self.verdict = Verdict::Warning;
+        }
+        self
+    }
 }
 
 fn subjects<'a>(facts: Facts<'a>, namespace: &str) -> Vec<&'a Value> {

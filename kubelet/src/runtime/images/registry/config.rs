@@ -188,6 +188,12 @@ impl Registries {
         self.unknown_keys.extend(keys.keys().map(|key| format!("{parent}{key}")));
     }
 
+    /// The TLS settings of each host that has any.
+    pub fn tls_settings(&self) -> BTreeMap<String, TlsSettings> {
+        let all = self.configs.iter();
+        all.filter_map(|(host, config)| Some((host.clone(), config.tls.clone()?))).collect()
+    }
+
     /// The credentials that name this host. The wildcard entry does not count.
     pub fn login_for(&self, host: &str) -> Option<&Login> {
         self.configs.get(&canonical_host(host))?.login.as_ref()

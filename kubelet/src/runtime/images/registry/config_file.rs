@@ -1,6 +1,7 @@
 //! Reads `registries.yaml` for each pull, and falls back to the last valid version. A copy of that
 //! version is in the data directory, so it survives a restart and `skiff image pull` finds it too.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use skiff_kit::text::{self, Format};
 
 use super::super::manifest::sha256;
-use super::config::{ParseError, Registries};
+use super::config::{ParseError, Registries, TlsSettings};
 use crate::host::bounded;
 
 const MAX_FILE_BYTES: usize = 1 << 20;
@@ -26,6 +27,12 @@ pub struct Loaded {
     pub registries: Arc<Registries>,
     /// Problems with the file that do not prevent a pull.
     pub warnings: Vec<String>,
+}
+
+/// The TLS settings in the file, by host. A pull reports a file that is invalid.
+pub fn registry_tls_settings(path: &Path) -> BTreeMap<String, TlsSettings> {
+    let file = read(path).ok().flatten();
+    file.map(|(_, registries)| registries.tls_settings()).unwrap_or_default()
 }
 
 pub struct RegistriesFile {

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use tonic::Status;
 
 use self::config::Registries;
+pub use self::config_file::registry_tls_settings;
 pub(super) use self::download::Downloader;
 use self::http::{Client, Fetch, HttpError};
 use super::super::reference::Reference;
