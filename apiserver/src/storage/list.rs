@@ -142,7 +142,10 @@ impl Storage {
             }
             (false, version) => (Some(parse_version(version)?), self.hub.progress()),
         };
-        let watch = cache.subscribe(filter, from, options.allow_bookmarks, progress)?;
+        let mut watch = cache.subscribe(filter, from, options.allow_bookmarks, progress)?;
+        if let Some(timeout) = options.timeout.filter(|_| options.allow_bookmarks) {
+            watch.bookmark_before(timeout);
+        }
         Ok(match conversion {
             Some(conversion) => conversion.watch(watch),
             None => Box::pin(watch.map_ok(|delivery| delivery.event)),

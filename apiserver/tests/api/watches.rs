@@ -1,5 +1,7 @@
 //! Watches: resuming, expiry, selector transitions, and who is too slow.
 
+use std::time::Duration;
+
 use futures_util::StreamExt;
 use serde_json::json;
 use skiff_apiserver::Config;
@@ -66,6 +68,35 @@ async fn history_that_is_gone_is_expired() {
     assert_eq!((expired.reason.as_str(), expired.code), ("Expired", 410));
     let words = format!("too old resource version: {} (", list.resource_version);
     assert!(expired.message.starts_with(&words), "{expired}");
+}
+
+#[tokio::test]
+async fn a_watch_that_times_out_can_resume_after_changes_that_it_did_not_select() {
+    let limits = Limits { history_bytes: 4096, ..Config::default().limits };
+    let server = Server::with(Config { limits, ..Config::default() }).await;
+    let start = server.config_map("first", "1").await;
+    let timeout = Duration::from_secs(1000);
+    let options = WatchOptions {
+        labels: Selector::parse("app=web").unwrap(),
+        allow_bookmarks: true,
+        timeout: Some(timeout),
+        ..from(start.resource_version())
+    };
+    let mut watch = server.watch(&CONFIG_MAPS, options).await.unwrap();
+    for n in 0..20 {
+        server.config_map(&format!("c{n}"), "1").await;
+    }
+    server.names(&CONFIG_MAPS, "default", &ListOptions::default()).await;
+
+    let mut version = start.resource_version().to_owned();
+    tokio::time::pause();
+    while let Some(event) = watch.next().await {
+        let Ok(WatchEvent::Bookmark { resource_version, .. }) = event else { panic!("{event:?}") };
+        version = resource_version;
+    }
+    tokio::time::resume();
+    assert!(server.watch(&CONFIG_MAPS, from(start.resource_version())).await.is_err());
+    assert!(server.watch(&CONFIG_MAPS, from(&version)).await.is_ok());
 }
 
 #[tokio::test]

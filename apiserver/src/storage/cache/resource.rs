@@ -243,7 +243,15 @@ impl ResourceCache {
             },
         };
         let (id, queue) = state.watchers.add(&filter, from.unwrap_or(0), bookmarks, &self.limits);
-        Ok(Subscription { cache: self.clone(), id, filter, backlog, queue, done: false })
+        Ok(Subscription {
+            cache: self.clone(),
+            id,
+            filter,
+            backlog,
+            queue,
+            done: false,
+            last_bookmark: None,
+        })
     }
 
     /// Forgets the changes before `before`; returns how many are left to forget.
@@ -260,6 +268,13 @@ impl ResourceCache {
 
     pub fn unsubscribe(&self, id: u64, filter: &Filter) {
         self.state.write().watchers.remove(id, filter);
+    }
+
+    /// Queues a bookmark behind the events that one watcher has yet to read.
+    pub fn bookmark(&self, id: u64, filter: &Filter) {
+        let mut state = self.state.write();
+        let revision = state.revision;
+        state.watchers.bookmark_one(id, filter, revision);
     }
 
     pub fn watchers(&self) -> usize {

@@ -32,6 +32,13 @@ impl<W> WatcherIndex<W> {
         group.insert(id, watcher);
     }
 
+    pub fn get(&self, id: u64, filter: &Filter) -> Option<&W> {
+        match filter.required_value() {
+            Some((field, value)) => self.by_value.get(&field)?.get(value)?.get(&id),
+            None => self.unindexed.get(&id),
+        }
+    }
+
     pub fn remove(&mut self, id: u64, filter: &Filter) {
         let Some((field, value)) = filter.required_value() else {
             self.unindexed.remove(&id);

@@ -14,6 +14,7 @@ use skiff_client::WatchEvent;
 use skiff_kit::panics;
 use skiff_proto::Status;
 use tokio::sync::mpsc;
+use tokio::time::Sleep;
 
 use super::filter::Filter;
 use super::history::{Change, Delivery};
@@ -29,6 +30,7 @@ pub const QUEUE_BYTES: usize = 32 << 20;
 /// A watcher is told how far history has come at most this often, and only when something
 /// of its resource changed.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+const LAST_BOOKMARK_LEAD: Duration = Duration::from_secs(2);
 
 /// The watchers of one resource.
 #[derive(Debug)]
@@ -58,6 +60,15 @@ impl Watcher {
         let before = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         // One object alone fits whatever its size.
         (before == 0 || before + bytes <= self.limit_bytes) && self.queue.try_send(event).is_ok()
+    }
+
+    /// Returns false if the watcher wants the bookmark and its queue is full.
+    fn put_bookmark(&self, revision: i64) -> bool {
+        if !self.bookmarks || revision < self.after {
+            return true;
+        }
+        let resource_version = revision.to_string();
+        self.put(WatchEvent::Bookmark { resource_version, initial_events_end: false }.into())
     }
 }
 
@@ -150,13 +161,14 @@ impl Watchers {
             return;
         }
         self.bookmarked = now;
-        self.watchers.retain(|watcher| {
-            let bookmark = || WatchEvent::Bookmark {
-                resource_version: revision.to_string(),
-                initial_events_end: false,
-            };
-            !watcher.bookmarks || revision < watcher.after || watcher.put(bookmark().into())
-        });
+        self.watchers.retain(|watcher| watcher.put_bookmark(revision));
+    }
+
+    /// Sends a bookmark to one watcher, or cuts it off if its queue is full.
+    pub fn bookmark_one(&mut self, id: u64, filter: &Filter, revision: i64) {
+        if self.watchers.get(id, filter).is_some_and(|watcher| !watcher.put_bookmark(revision)) {
+            self.remove(id, filter);
+        }
     }
 
     /// Cuts everybody off.
@@ -182,9 +194,18 @@ pub struct Subscription {
     pub(super) backlog: Backlog,
     pub(super) queue: Queue,
     pub(super) done: bool,
+    pub(super) last_bookmark: Option<Pin<Box<Sleep>>>,
 }
 
 impl Subscription {
+    /// Sends a bookmark shortly before the watch times out, as kube-apiserver does. Otherwise the
+    /// client's version may be older than the history, and it would have to list again.
+    pub fn bookmark_before(&mut self, timeout: Duration) {
+        if timeout > LAST_BOOKMARK_LEAD {
+            self.last_bookmark = Some(Box::pin(tokio::time::sleep(timeout - LAST_BOOKMARK_LEAD)));
+        }
+    }
+
     fn take_backlog(&mut self) -> Option<Delivery> {
         match &mut self.backlog {
             Backlog::State { entries, bookmark } => match entries.pop_front() {
@@ -216,6 +237,9 @@ impl Stream for Subscription {
         }
         if let Some(event) = this.take_backlog() {
             return Poll::Ready(Some(Ok(event)));
+        }
+        if this.last_bookmark.take_if(|timer| timer.as_mut().poll(context).is_ready()).is_some() {
+            this.cache.bookmark(this.id, &this.filter);
         }
         match this.queue.poll_next(context) {
             Poll::Pending => Poll::Pending,
