@@ -88,7 +88,8 @@ impl Tunnels {
         }
     }
 
-    fn has_ready(&self, node: &str) -> bool {
+    /// Whether the node has an idle connection to this server.
+    pub fn has_ready(&self, node: &str) -> bool {
         let ready = self.ready.lock();
         ready.get(node).is_some_and(|ready| ready.iter().any(|ready| !ready.output.is_closed()))
     }

@@ -33,6 +33,11 @@ impl Egress {
         trace["apiVersion"] = json!("skiff.dev/v1");
         trace["kind"] = json!("NodeTrace");
         trace["metadata"] = json!({"name": node.name});
+        if let Some(status) = trace["status"].as_object_mut()
+            && self.tunnels().has_ready(node.name)
+        {
+            status.insert("hasTunnel".into(), json!(true));
+        }
         let object = Object::from_json(Bytes::from(trace.to_string())).map_err(Status::internal)?;
         Ok(Written { object: Arc::new(object), warnings: Vec::new(), created: true })
     }

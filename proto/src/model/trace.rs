@@ -63,6 +63,8 @@ model! {
         path_report: Option<PathReport>,
         records: Option<Records>,
         container: Option<TracedContainer>,
+        /// The API server sets it if the node has a tunnel open, which shows that it reaches the API port.
+        has_tunnel: bool,
     }
     /// What the latest run of a container was given.
     TracedContainer {

@@ -49,6 +49,7 @@ fn fix(facts: Facts<'_>, local: &LocalCluster, finding: &Finding) -> Option<Stri
         _ if fix.starts_with(&local.heal()) => return None,
         Cause::NodePath => format!("{} Otherwise: {fix}", local.heal()),
         _ if fix == node::CHECK_RUNTIME => return None,
+        _ if fix == node::CHECK_LOG => format!("{fix} Its log is {}.", log()?),
         Cause::NodeDown if fix == node::CHECK_PATH => {
             format!("{} Otherwise: {fix} Its log is {}.", local.heal(), log()?)
         }

@@ -13,6 +13,7 @@ use crate::snapshot::Query;
 pub const CHECK_HOST: &str = "Run `sudo skiff check` on the node.";
 pub const FREE_DISK: &str = "Free disk space on the node, for example with `skiff image prune`.";
 pub const CHECK_PATH: &str = "Let the node connect to the servers' API port, which is 6443 by default. Check the firewalls and routes between them, the node's --server, and both clocks.";
+pub const CHECK_LOG: &str = "Read skiff's log on the node, which shows what its requests wait for or why they fail. Check the load of the servers, and upgrade the node if it runs an earlier version.";
 pub const CHECK_RUNTIME: &str = "Restart skiff on the node, which replaces its containerd. If you run containerd yourself, restart that.";
 
 const PRESSURES: [(&str, &str, &str); 3] = [
@@ -86,6 +87,9 @@ pub fn with_contact(facts: Facts<'_>, node: &Value, finding: Finding) -> Finding
     }
     match facts.silence(name(node)) {
         Some(error) => finding.evidence([format!("The API server cannot reach it: {error}")]),
+        None if facts.has_tunnel(name(node)) => finding
+            .evidence(["skiff runs there and is connected to the API server, but its heartbeats do not succeed."])
+            .fix(CHECK_LOG),
         None if facts.quiet().ingress(node).is_some() => finding
             .evidence(["skiff runs there and responds to the API server, but its own requests do not arrive."])
             .fix(CHECK_PATH),
@@ -168,4 +172,39 @@ pub fn rejects_pods(node: &Value) -> Option<Finding> {
             Cause::NodePressure.at(node, summary).evidence([text(pressure, &["message"])]).fix(fix),
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Instant, SystemTime};
+
+    use serde_json::json;
+    use skiff_proto::model::{IngressReport, NodeTraceStatus};
+
+    use super::*;
+    use crate::snapshot::Answer;
+    use crate::snapshot::objects::Objects;
+
+    /// The advice for a node that sends no heartbeats, but responds to the API server.
+    fn advice(has_tunnel: bool) -> String {
+        let node = json!({
+            "apiVersion": "v1",
+            "kind": "Node",
+            "metadata": {"name": "n1"},
+            "status": {"conditions": [{"type": "Ready", "status": "Unknown"}]},
+        });
+        let ingress_report = Some(IngressReport::default());
+        let status = NodeTraceStatus { has_tunnel, ingress_report, ..Default::default() };
+        let answer = (Ok(Answer::Node(Box::new(status))), Instant::now());
+        let mut objects = Objects::default();
+        objects.observed.answers.insert(Query::Ingress { node: "n1".into() }, answer);
+        let facts = Facts::new(&objects, SystemTime::now());
+        with_contact(facts, &node, Cause::NodeDown.at(&node, "is not ready")).fix
+    }
+
+    #[test]
+    fn the_firewall_is_not_suspected_while_the_node_is_connected() {
+        assert_eq!(advice(true), CHECK_LOG);
+        assert_eq!(advice(false), CHECK_PATH);
+    }
 }

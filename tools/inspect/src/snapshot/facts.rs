@@ -273,6 +273,12 @@ impl<'a> Facts<'a> {
         (status.code >= 500).then_some(status.message.as_str())
     }
 
+    /// Whether a node keeps a connection open to the API server's port.
+    pub(crate) fn has_tunnel(self, node: &str) -> bool {
+        let answer = self.quiet().ask("", Query::Ingress { node: node.into() });
+        matches!(answer, Some(Answer::Node(status)) if status.has_tunnel)
+    }
+
     /// Whether a node responds, unless the request needs its container runtime.
     pub(crate) fn is_runtime_stuck(self, node: &str) -> bool {
         // The kubelet calls the runtime before it looks for the container.
