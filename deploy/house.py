@@ -42,6 +42,28 @@ WORLD = re.compile(
 FOR_TESTS = re.compile(r"^( *)#\[cfg\(test\)\]\n(?:\1(?:#\[|//).*\n)*(?:.*[;,}]$|(?s:.*?)^\1[})\]][;,]?$)", re.M)
 # What generated code uses, by crate: it stands in no source file.
 GENERATED = {("skiff-proto", "tonic-prost")}
+# A call that opens a TCP connection, what its file must match for that, and what to use instead.
+RAW_SOCKETS = [
+    (r"\b(Tcp|Std)Stream::connect", "", "use skiff_kit::tcp::connect"),
+    (r"\bTcpStream as\b(?! StdStream)", "", "keep the name TcpStream, so that this check sees its uses"),
+    (r"\.connect\(&?\w[^,]*$|\.connect_timeout\(&", r"\bTcpSocket\b|Type::STREAM", "use skiff_kit::tcp::connect_socket"),
+    (r"[.:](accept\(\)|poll_accept\(|incoming\(\))", r"\bTcpListener\b", "use skiff_kit::accept"),
+    (r"\b(TcpIncoming|TcpListenerStream)\b|\.serve(_with_shutdown)?\(addr", "", "use skiff_kit::accept"),
+    (r"\bHttpConnector::new|\.build_http\(", "", "use skiff_kit::http"),
+    (
+        r"\b(Endpoint|Channel)::(from_static|from_shared|try_from|new|builder)\(",
+        r"(?s)\A(?=.*tonic::transport)(?!.*(\.tcp_keepalive\(|connect_with_connector|unix:))",
+        "call tcp_keepalive with the constants of skiff_kit::tcp",
+    ),
+]
+OWN_SOCKETS = {
+    # The shared code.
+    "lib/kit/src/accept.rs",
+    "lib/kit/src/http/pool.rs",
+    "lib/kit/src/tcp.rs",
+    # The probe of `skiff trace`, which closes its connection at once.
+    "proxy/src/diagnose/live/probe/mod.rs",
+}
 REGISTRY = "registry+"
 # The other systems that skiffctl builds for, each with a pattern for the crates that do not work there.
 LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-plugin|containerd-client"
@@ -210,6 +232,21 @@ def recursive_deletes(sources: list[pathlib.Path]) -> Iterator[str]:
                     yield f"{name}:{number}: use skiff_host::tree::remove instead of remove_dir_all"
 
 
+def raw_sockets(sources: list[pathlib.Path]) -> Iterator[str]:
+    """A TCP connection without keepalive stays open forever if its peer vanishes."""
+    for path in sources:
+        name, parts = path.relative_to(ROOT).as_posix(), in_crate(path)
+        is_product = parts[1] == "src" and parts[0] not in {"e2e", "sim"} and path.stem not in {"tests", "fuzz"}
+        if not is_product or name in OWN_SOCKETS or is_test_module(path):
+            continue
+        lines = code(path)
+        text = "\n".join(line for _, line in lines)
+        for number, line in lines:
+            for call, context, remedy in RAW_SOCKETS:
+                if re.search(call, line) and re.search(context, text):
+                    yield f"{name}:{number}: a TCP connection needs keepalive: {remedy}"
+
+
 def verbs() -> str:
     """A pattern for what follows the program's name in a command: a subcommand, a flag or a placeholder."""
     names = []
@@ -340,6 +377,7 @@ def main():
     faults |= {*layering("proxy"), *layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
     faults |= {*printed_commands(sources)}
     faults |= {*client_dependencies(), *client_sources(sources), *recursive_deletes(sources)}
+    faults |= {*raw_sockets(sources)}
     faults |= {*linked_tests("SECURITY.md"), *shared_resources()}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)

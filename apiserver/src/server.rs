@@ -34,6 +34,7 @@ use crate::context::RequestContext;
 use crate::core::Core;
 use crate::flowcontrol::{Client, Running, Seat};
 use crate::metrics::Labels;
+use crate::rest::client_socket::ClientSocket;
 use crate::storage::fence::Fence;
 use crate::{grpc, join, rest};
 use connections::{Connection, Connections};
@@ -182,6 +183,9 @@ impl Server {
         let opened = SystemTime::now();
         let (stream, verified) = self.acceptor.accept(stream).await?;
         connection.hear();
+        let (socket, session) = stream.get_ref();
+        let is_http2 = session.alpn_protocol() == Some(b"h2");
+        let socket = if is_http2 { None } else { Some(ClientSocket::new(socket)?) };
         let close = self.shutdown.child_token();
         let (chain, failure) = match verified {
             Ok(chain) => (chain, None),
@@ -247,6 +251,9 @@ impl Server {
                 request.extensions_mut().insert(nonce.clone());
             }
             let warning = expiring.as_ref().filter(|_| is_trusted).and_then(expiring::Notice::due);
+            if let Some(socket) = &socket {
+                request.extensions_mut().insert(socket.clone());
+            }
             if !is_trusted {
                 request.extensions_mut().insert(untrusted.clone());
             }

@@ -22,7 +22,6 @@ use skiff_kinds::builtin::admissionregistration::client_config::{ClientConfig, S
 use skiff_kit::tls::bundle;
 use skiff_proto::Status;
 use skiff_proto::status::with_causes;
-use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 use tower::BoxError;
@@ -202,7 +201,7 @@ async fn connect_to_service(
 }
 
 async fn connect_tcp(host: &str, port: u16) -> io::Result<Box<dyn Io>> {
-    let stream = TcpStream::connect((host, port)).await.map_err(|error| {
+    let stream = skiff_kit::tcp::connect((host, port)).await.map_err(|error| {
         io::Error::new(error.kind(), format!("dial tcp {host}:{port}: {error}"))
     })?;
     stream.set_nodelay(true)?;

@@ -256,7 +256,7 @@ impl Dialer {
     }
 
     async fn connect_tcp(&self, server: &Server) -> io::Result<TcpStream> {
-        let direct = TcpStream::connect((server.host.as_str(), server.port));
+        let direct = skiff_kit::tcp::connect((server.host.as_str(), server.port));
         let stream = match &self.proxy {
             Some(proxy) => proxy.connect(&server.url()?, direct).await?,
             None => direct.await?,

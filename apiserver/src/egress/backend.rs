@@ -22,7 +22,6 @@ use skiff_proto::selector::Selector;
 use skiff_proto::status::reason;
 use skiff_proto::{Labels, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::body::Body;
 
@@ -237,7 +236,8 @@ impl Egress {
                 if !may_be_reached(address.ip()) {
                     return Err(Status::bad_request("address not allowed"));
                 }
-                let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address));
+                let connected =
+                    tokio::time::timeout(CONNECT_TIMEOUT, skiff_kit::tcp::connect(address));
                 match connected.await {
                     Ok(connected) => {
                         let stream = connected.map_err(Status::internal)?;

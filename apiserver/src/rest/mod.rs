@@ -17,6 +17,7 @@
 mod accept;
 mod aggregated;
 mod body;
+pub(crate) mod client_socket;
 mod discovery;
 mod first_document;
 mod lists;

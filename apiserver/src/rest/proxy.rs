@@ -128,6 +128,7 @@ pub async fn exchange(
     room: Slot,
 ) -> Result<Response<Incoming>, Status> {
     let audit = request.extensions().get::<Arc<Record>>().cloned();
+    let client_failed = super::client_socket::failed(&request);
     let mut response = core.egress().send(io, request, room).await?;
     let switches = switches(client.is_some(), response.status())?;
     if let (Some(client), true) = (client, switches) {
@@ -138,7 +139,10 @@ pub async fn exchange(
             let (Ok(client), Ok(server)) = tokio::join!(client, server) else { return };
             let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
             // Whoever breaks off ends it.
-            let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+                () = client_failed => {}
+            }
         }));
     } else {
         HOP_BY_HOP.iter().for_each(|name| drop(response.headers_mut().remove(name)));

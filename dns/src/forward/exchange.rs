@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -97,7 +97,7 @@ impl Upstream {
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let stream = TcpStream::connect(self.server.address).await?;
+        let stream = skiff_kit::tcp::connect(self.server.address).await?;
         stream.set_nodelay(true)?;
         let Transport::Tls(name) = &self.server.transport else { return Ok(Box::new(stream)) };
         let name = ServerName::try_from(name.clone()).map_err(io::Error::other)?;

@@ -118,7 +118,7 @@ pub async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let socket = within_share(socket?)?;
     mark_as_ingress(&socket2::SockRef::from(&socket), addr)?;
-    let stream = socket.connect(addr).await?;
+    let stream = skiff_kit::tcp::connect_socket(socket, addr).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

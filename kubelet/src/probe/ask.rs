@@ -283,6 +283,9 @@ async fn grpc_check(address: SocketAddr, service: String) -> Result<i32, GrpcErr
     let channel = endpoint?
         .user_agent(USER_AGENT)?
         .http2_max_header_list_size(GRPC_HEADERS_MAX_BYTES)
+        .tcp_keepalive(Some(skiff_kit::tcp::KEEPALIVE_IDLE))
+        .tcp_keepalive_interval(Some(skiff_kit::tcp::KEEPALIVE_INTERVAL))
+        .tcp_keepalive_retries(Some(skiff_kit::tcp::KEEPALIVE_PROBES))
         .connect()
         .await
         .map_err(|why| GrpcError::Connect { address, why })?;

@@ -158,7 +158,7 @@ pub async fn connect(host: &str, port: u16) -> Result<(TcpStream, SocketAddr), G
     let not_found = || GetError::Lookup(host.to_owned());
     let mut error = None;
     for address in tokio::net::lookup_host((host, port)).await.map_err(|_| not_found())? {
-        match TcpStream::connect(address).await {
+        match skiff_kit::tcp::connect(address).await {
             Ok(stream) => return Ok((stream, address)),
             Err(why) => error = error.or(Some(GetError::Dial { address, why })),
         }

@@ -99,7 +99,7 @@ fn connect_here(
         None => "on the host's network".to_owned(),
     };
     let connect =
-        |ip: IpAddr| StdStream::connect_timeout(&SocketAddr::new(ip, port), CONNECT_TIMEOUT);
+        |ip: IpAddr| skiff_kit::tcp::connect_blocking(SocketAddr::new(ip, port), CONNECT_TIMEOUT);
     if let [first, others @ ..] = addresses {
         let connected =
             others.iter().fold(connect(*first), |last, ip| last.or_else(|_| connect(*ip)));

@@ -4,13 +4,14 @@ use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::panics;
+use crate::{panics, tcp};
 
 /// After a failed accept, which usually means that the process is out of file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -30,7 +31,9 @@ impl Listener for TcpListener {
     type Address = std::net::SocketAddr;
 
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted<Self>>> {
-        Self::poll_accept(self, cx)
+        let (stream, peer) = ready!(Self::poll_accept(self, cx))?;
+        tcp::enable_keepalive(SockRef::from(&stream));
+        Poll::Ready(Ok((stream, peer)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Domain-free parts: the accept loop, the health endpoint, addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection and tar header limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
+//! Domain-free parts: the accept loop, TCP keepalive, the health endpoint, addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection and tar header limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
 
 pub mod accept;
 pub mod address;
@@ -21,6 +21,7 @@ pub mod panics;
 pub mod pki;
 pub mod redact;
 pub mod task;
+pub mod tcp;
 pub mod telemetry;
 pub mod text;
 pub mod tls;

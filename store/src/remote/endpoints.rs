@@ -294,6 +294,9 @@ fn endpoint(url: &str, options: &Options) -> Result<(Arc<str>, Endpoint), Connec
         .map_err(|error| fault(format!("is not a valid URL: {}", reason(&error))))?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
+        .tcp_keepalive(Some(skiff_kit::tcp::KEEPALIVE_IDLE))
+        .tcp_keepalive_interval(Some(skiff_kit::tcp::KEEPALIVE_INTERVAL))
+        .tcp_keepalive_retries(Some(skiff_kit::tcp::KEEPALIVE_PROBES))
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);

@@ -98,7 +98,7 @@ pub async fn answer(
 }
 
 /// Answers that the protocol changes, and has `work` go on with the connection: until it is done,
-/// the client's certificate is revoked, or the server stops.
+/// the client is gone, its certificate is revoked, or the server stops.
 pub fn switch<W, F>(
     core: &Core,
     bound: &'static Bound,
@@ -115,6 +115,7 @@ where
     let connection = request.extensions().get::<Arc<Connection>>().cloned();
     let audit = request.extensions().get::<Arc<Record>>().cloned();
     let shown = request.extensions().get::<Arc<Shown>>().cloned();
+    let client_failed = super::client_socket::failed(&request);
     let revoked = core.revoked().clone();
     let revocation = async move {
         match shown {
@@ -131,6 +132,7 @@ where
             Ok(connection) => tokio::select! {
                 () = work(TokioIo::new(connection)) => {}
                 () = revocation => {}
+                () = client_failed => {}
             },
             Err(why) => tracing::debug!("connection upgrade failed: {why}"),
         }

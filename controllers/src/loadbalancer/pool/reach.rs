@@ -195,7 +195,7 @@ impl Controller for Reach {
 }
 
 async fn connect(at: SocketAddr) -> io::Result<TcpStream> {
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await??;
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, skiff_kit::tcp::connect(at)).await??;
     let keepalive =
         TcpKeepalive::new().with_time(SIGN_OF_LIFE).with_interval(SIGN_OF_LIFE).with_retries(1);
     SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;

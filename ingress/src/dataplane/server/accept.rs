@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use skiff_handover::Ending;
 use skiff_kit::panics;
-use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -46,7 +45,7 @@ impl Acceptor {
             let accepted = tokio::select! {
                 biased;
                 () = &mut closed => break,
-                accepted = listener.accept() => accepted,
+                accepted = skiff_kit::tcp::accept(listener) => accepted,
             };
             let accepted =
                 accepted.and_then(|(stream, peer)| Ok((descriptors::within_share(stream)?, peer)));
@@ -184,10 +183,8 @@ impl Acceptor {
 
 /// Asks the kernel directly, because the runtime may not have seen yet that a client is waiting.
 fn accept_queued(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
-    let (socket, peer) = SockRef::from(listener).accept()?;
-    socket.set_nonblocking(true)?;
-    let stream = TcpStream::from_std(descriptors::within_share(socket)?.into())?;
-    Ok((stream, peer.as_socket().ok_or(io::ErrorKind::InvalidData)?))
+    let (socket, peer) = skiff_kit::tcp::accept_queued(listener)?;
+    Ok((TcpStream::from_std(descriptors::within_share(socket)?)?, peer))
 }
 
 /// Takes the PROXY header from a connection, and not a byte of what is behind it.

@@ -20,6 +20,8 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tower::{BoxError, Service, ServiceExt};
 
+use crate::tcp;
+
 /// Sends requests and reuses connections. It does not follow redirects.
 pub type Client<B = Empty<Bytes>> = legacy::Client<HttpsConnector<Dialer>, B>;
 
@@ -92,6 +94,9 @@ impl Route {
         let mut direct = HttpConnector::new();
         direct.enforce_http(false);
         direct.set_nodelay(true);
+        direct.set_keepalive(Some(tcp::KEEPALIVE_IDLE));
+        direct.set_keepalive_interval(Some(tcp::KEEPALIVE_INTERVAL));
+        direct.set_keepalive_retries(Some(tcp::KEEPALIVE_PROBES));
         direct.set_connect_timeout(timeout);
         let no_proxy = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
         let no_proxy = no_proxy.unwrap_or_default();

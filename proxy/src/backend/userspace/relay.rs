@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +27,7 @@ use crate::backend::userspace::plan::Route;
 use crate::listeners::{LAST_REQUEST_TIME, Listeners};
 use crate::model::Protocol;
 
-/// Connections at a time, over all services: two descriptors and some 20 KiB each. More wait in the kernel's queues.
+/// Connections at a time, over all services: up to three descriptors and some 20 KiB each. More wait in the kernel's queues.
 const CONNECTIONS: usize = 4096;
 /// UDP flows at a time, over all services. What would begin one more is lost.
 const FLOWS: usize = 4096;
@@ -132,13 +133,19 @@ pub async fn tcp(listener: TcpListener, relay: Relay, sockets: Listeners) {
 
 async fn connection(mut client: TcpStream, targets: Vec<SocketAddr>, served: Arc<Served>) {
     for target in targets.into_iter().take(ATTEMPTS) {
-        if let Ok(Ok(endpoint)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
+        if let Ok(Ok(endpoint)) = timeout(CONNECT_TIMEOUT, skiff_kit::tcp::connect(target)).await {
             let tally = served.begin(target);
             let _ = (client.set_nodelay(true), endpoint.set_nodelay(true));
             let count = |bytes: &[u8]| tally.add(bytes.len());
             let mut endpoint = InspectWriter::new(InspectReader::new(endpoint, count), count);
+            // SAFETY: `client` stays open until this function returns.
+            let socket = unsafe { BorrowedFd::borrow_raw(client.as_raw_fd()) };
             // Either side may end it at any time.
-            let _ = copy_bidirectional(&mut client, &mut endpoint).await;
+            tokio::select! {
+                _ = copy_bidirectional(&mut client, &mut endpoint) => {}
+                // The client is not read after its FIN, nor while the endpoint does not read.
+                () = skiff_kit::tcp::failed(socket) => {}
+            }
             return;
         }
     }

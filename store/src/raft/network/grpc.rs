@@ -141,6 +141,9 @@ impl GrpcTransport {
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
+            .tcp_keepalive(Some(skiff_kit::tcp::KEEPALIVE_IDLE))
+            .tcp_keepalive_interval(Some(skiff_kit::tcp::KEEPALIVE_INTERVAL))
+            .tcp_keepalive_retries(Some(skiff_kit::tcp::KEEPALIVE_PROBES))
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .http2_keep_alive_interval(KEEPALIVE)

@@ -4,7 +4,7 @@ mod kernel;
 mod pods;
 mod problems;
 
-use std::net::{IpAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -198,7 +198,7 @@ fn way(url: &str) -> Finding {
         .ok_or_else(|| std::io::Error::other("expected a URL such as https://10.0.0.1:6443"))
         .and_then(|place| place.to_socket_addrs())
         .and_then(|mut found| found.next().ok_or_else(|| std::io::ErrorKind::NotFound.into()))
-        .and_then(|address| TcpStream::connect_timeout(&address, PATIENCE));
+        .and_then(|address| skiff_kit::tcp::connect_blocking(address, PATIENCE));
     match connected {
         Ok(_) => Finding::Good(format!("server {url} is reachable")),
         Err(error) => Finding::Missing(format!("connection to server {url}"), explain(url, &error)),

@@ -13,7 +13,6 @@ use skiff_client::{Api, Target};
 use skiff_kubelet::host::dial;
 use skiff_proto::resource;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{HOST, NAMESPACE, POD_PORT};
@@ -63,7 +62,7 @@ async fn get(address: SocketAddr, local: Option<&Cluster>) -> anyhow::Result<Str
             Some(cluster) => {
                 dial::connect(&cluster.socket("dial"), &format!("http://{address}")).await?
             }
-            None => TcpStream::connect(address).await?,
+            None => skiff_kit::tcp::connect(address).await?,
         };
         connection.write_all(&request()).await?;
         let mut response = Vec::new();

@@ -87,7 +87,7 @@ pub async fn to_nodes(listener: TcpListener, port: Port, nodes: Nodes) {
 pub async fn to_host(listener: TcpListener, port: u16) {
     let handle = move |client, _| async move {
         if let Ok(server) =
-            TcpStream::connect(&LOOPBACK.map(|ip| SocketAddr::new(ip, port))[..]).await
+            skiff_kit::tcp::connect(&LOOPBACK.map(|ip| SocketAddr::new(ip, port))[..]).await
         {
             let _ = relay(client, server).await;
         }
@@ -127,7 +127,7 @@ async fn dial_out(nodes: &Nodes, url: Uri) -> anyhow::Result<TcpStream> {
     if let Some(own) =
         spec.registry_port().filter(|_| is_local && spec.registry_ports.contains(&port))
     {
-        return Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, own)).await?);
+        return Ok(skiff_kit::tcp::connect((Ipv4Addr::LOCALHOST, own)).await?);
     }
     Route::new(!is_local, Some(DIAL_TIMEOUT)).connect(url).await.map_err(|error| anyhow!(error))
 }

@@ -215,7 +215,7 @@ impl Switch {
 
     pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
         let socket = self.within(TcpSocket::new_v4)?;
-        tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(to)).await?
+        tokio::time::timeout(CONNECT_TIMEOUT, skiff_kit::tcp::connect_socket(socket, to)).await?
     }
 
     pub fn close(&self) -> io::Result<()> {
