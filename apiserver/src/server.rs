@@ -48,8 +48,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Streams of one connection: a client may watch many collections over one.
 const MAX_STREAMS: u32 = 1000;
-/// An agent has one connection. Its kubelet and its ingress watch up to 4,896 single objects that
-/// tenants name, which must leave streams for its Lease.
+/// An agent of an earlier release has one connection. Its kubelet and its ingress watch up to 4,896
+/// single objects that tenants name, which must leave streams for its Lease.
 const MAX_NODE_STREAMS: u32 = 8192;
 /// For each stream. It is the memory that a list takes while the client is not reading it.
 const MAX_SEND_BUFFER_BYTES: usize = 128 << 10;
@@ -203,11 +203,14 @@ impl Server {
         let peer = certificate.map(tls::peer).transpose()?;
         let shown = certificate.map(Shown::read).transpose()?.map(Arc::new);
         let certificate = authn::of_certificate(peer);
-        if let Some(user) = &certificate {
-            connection.prove_as(user.tenant());
+        let is_node = certificate.as_deref().and_then(User::node).is_some();
+        match &certificate {
+            // A node shares its address with its pods, and behind a NAT with other clients.
+            Some(user) if is_node => connection.prove_with_reserve(user.tenant()),
+            Some(user) => connection.prove_as(user.tenant()),
+            None => {}
         }
 
-        let is_node = certificate.as_deref().and_then(User::node).is_some();
         let max_streams = if is_node { MAX_NODE_STREAMS } else { MAX_STREAMS };
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);

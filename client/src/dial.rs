@@ -43,7 +43,7 @@ pub type Connection = TokioIo<TlsStream<BufReader<TcpStream>>>;
 pub struct Dialer {
     /// As they were given, before those that were learned.
     given: Vec<Server>,
-    servers: RwLock<Vec<Server>>,
+    servers: Arc<RwLock<Vec<Server>>>,
     tls: TlsConnector,
     proxy: Option<Arc<Proxy>>,
     /// The one that answered last.
@@ -52,7 +52,7 @@ pub struct Dialer {
     socket: Mutex<Option<std::net::TcpStream>>,
     learns: AtomicBool,
     /// No server answered last time, and that was told.
-    away: AtomicBool,
+    away: Arc<AtomicBool>,
     /// When a dial has last failed after a wait.
     silent_at: Mutex<Option<Instant>>,
     learned: watch::Sender<Vec<SocketAddr>>,
@@ -94,15 +94,32 @@ impl Dialer {
     ) -> Arc<Self> {
         Arc::new(Self {
             proxy,
-            servers: RwLock::new(given.clone()),
+            servers: Arc::new(RwLock::new(given.clone())),
             given,
             tls: TlsConnector::from(Arc::new(tls)),
             current: AtomicUsize::new(0),
             socket: Mutex::default(),
             learns: AtomicBool::new(false),
-            away: AtomicBool::new(false),
+            away: Arc::default(),
             silent_at: Mutex::default(),
             learned: watch::Sender::default(),
+        })
+    }
+
+    /// A dialer for a further connection. It starts with the current server and knows the servers
+    /// that this one learns. Its `pass_over` ends only its own connection.
+    pub fn fork(&self) -> Arc<Self> {
+        Arc::new(Self {
+            given: self.given.clone(),
+            servers: self.servers.clone(),
+            tls: self.tls.clone(),
+            proxy: self.proxy.clone(),
+            current: AtomicUsize::new(self.current.load(Ordering::Relaxed)),
+            socket: Mutex::default(),
+            learns: AtomicBool::new(self.learns.load(Ordering::Relaxed)),
+            away: self.away.clone(),
+            silent_at: Mutex::new(*self.silent_at.lock()),
+            learned: self.learned.clone(),
         })
     }
 
@@ -360,9 +377,13 @@ mod tests {
         assert_eq!(dialer.current.load(Ordering::Relaxed), 1);
         dialer.pass_over();
         assert_eq!(dialer.current.load(Ordering::Relaxed), 2);
+        let fork = dialer.fork();
+        fork.pass_over();
+        assert_eq!(fork.current.load(Ordering::Relaxed), 3);
+        assert_eq!(dialer.current.load(Ordering::Relaxed), 2);
         // Nobody is left but who was given.
         dialer.learn(&[]);
-        assert_eq!(dialer.servers(), 2);
+        assert_eq!((dialer.servers(), fork.servers()), (2, 2));
         assert_eq!(dialer.current.load(Ordering::Relaxed), 0);
     }
 

@@ -1,5 +1,6 @@
 //! The API over gRPC: what components use that do not share the server's process, and the
-//! command line. One connection carries everything; it is made anew by itself when it breaks.
+//! command line. One connection carries everything, unless the API has a [`pool`](crate::pool). A
+//! connection that breaks is opened again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
+use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use skiff_kit::pki::Identity;
@@ -14,6 +16,7 @@ use skiff_kit::tls::{bundle, unverified};
 use skiff_proto::grpc::api;
 use skiff_proto::grpc::api::api_client::ApiClient;
 use skiff_proto::{Object, Status};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 pub use tonic::transport::Channel;
@@ -22,6 +25,7 @@ use tonic::transport::Endpoint;
 use crate::api::*;
 use crate::dial::Dialer;
 use crate::election::{LeaseTerm, TERM_HEADER, Term, leadership_lost};
+use crate::pool::{Connector, Pool, Purpose, WatchSlot};
 use crate::tunnel::Link;
 use crate::{rest, wire};
 
@@ -85,6 +89,24 @@ impl Server {
 pub struct GrpcApi {
     channel: Channel,
     sender: Sender,
+    pool: Option<Arc<Pool>>,
+}
+
+/// A watch or another long stream that is about to start.
+struct StartingStream {
+    client: ApiClient<Speaker>,
+    slot: Option<WatchSlot>,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl StartingStream {
+    /// Keeps the stream's place on its connection until the stream is dropped.
+    fn started<S: Stream>(self, stream: S) -> impl Stream<Item = S::Item> + use<S> {
+        let slot = self.slot;
+        stream.inspect(move |_| {
+            let _held = &slot;
+        })
+    }
 }
 
 type Speaker = InterceptedService<tower::util::MapResponse<Channel, ReportWarnings>, Sender>;
@@ -196,25 +218,61 @@ impl GrpcApi {
         Self::over(channel, Said::default())
     }
 
+    /// The API for a component whose heartbeats and status writes must not wait for its watches,
+    /// lists and downloads. See [`pool`](crate::pool).
+    pub fn pooled(first: Channel, connector: impl Connector) -> Arc<Self> {
+        let pool = Some(Arc::new(Pool::new(first.clone(), Box::new(connector))));
+        let sender = Sender { headers: Said::default(), term: None };
+        Arc::new(Self { channel: first, sender, pool })
+    }
+
     /// The API for a leader. The server commits a write only while the Lease records this term.
     pub fn for_term(channel: Channel, term: &LeaseTerm) -> Result<Arc<Self>> {
+        Self::on(channel).in_term(term)
+    }
+
+    /// Like [`for_term`](Self::for_term), over the connections of this API.
+    pub fn in_term(&self, term: &LeaseTerm) -> Result<Arc<Self>> {
         let holder = term.holder.to_string();
         let invalid = || Status::bad_request(format!("{holder:?} is not a valid header value"));
         let headers = Said::new(&[(TERM_HEADER.into(), holder.clone())]).ok_or_else(invalid)?;
-        Ok(Self::with(channel, Sender { headers, term: Some(term.term.clone()) }))
+        let mut sender = self.sender.clone();
+        sender.headers.0.retain(|(name, _)| name.as_str() != TERM_HEADER);
+        sender.headers.0.extend(headers.0);
+        sender.term = Some(term.term.clone());
+        Ok(self.with(sender))
     }
 
     fn over(channel: Channel, headers: Said) -> Arc<Self> {
-        Self::with(channel, Sender { headers, term: None })
+        Arc::new(Self { channel, sender: Sender { headers, term: None }, pool: None })
     }
 
-    fn with(channel: Channel, sender: Sender) -> Arc<Self> {
-        Arc::new(Self { channel, sender })
+    fn with(&self, sender: Sender) -> Arc<Self> {
+        Arc::new(Self { channel: self.channel.clone(), sender, pool: self.pool.clone() })
+    }
+
+    /// Waits until the pool, if there is one, lets a call start.
+    async fn admit(&self, purpose: Purpose) -> Result<Option<OwnedSemaphorePermit>> {
+        match &self.pool {
+            Some(pool) => Ok(Some(pool.admit(purpose).await?)),
+            None => Ok(None),
+        }
+    }
+
+    async fn start_stream(&self) -> Result<StartingStream> {
+        let permit = self.admit(Purpose::List).await?;
+        let slot = self.pool.as_ref().map(|pool| pool.watch_slot());
+        let client = self.client_on(slot.as_ref().map_or(&self.channel, WatchSlot::channel));
+        Ok(StartingStream { client, slot, _permit: permit })
     }
 
     fn client(&self) -> ApiClient<Speaker> {
+        self.client_on(&self.channel)
+    }
+
+    fn client_on(&self, channel: &Channel) -> ApiClient<Speaker> {
         let report: ReportWarnings = crate::warnings::report_headers;
-        let channel = tower::util::MapResponse::new(self.channel.clone(), report);
+        let channel = tower::util::MapResponse::new(channel.clone(), report);
         ApiClient::new(InterceptedService::new(channel, self.sender.clone()))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(usize::MAX)
@@ -281,10 +339,11 @@ impl Api for GrpcApi {
         let user = format!("system:serviceaccount:{namespace}:{name}").parse().ok()?;
         let mut sender = self.sender.clone();
         sender.headers.0.push((AsciiMetadataKey::from_static("impersonate-user"), user));
-        Some(Self::with(self.channel.clone(), sender))
+        Some(self.with(sender))
     }
 
     async fn version(&self) -> Result<VersionInfo> {
+        let _permit = self.admit(Purpose::Other).await?;
         let v = self.client().version(api::VersionRequest {}).await?.into_inner();
         Ok(VersionInfo {
             version: v.version,
@@ -294,6 +353,7 @@ impl Api for GrpcApi {
     }
 
     async fn discover(&self) -> Result<Vec<ResourceInfo>> {
+        let _permit = self.admit(Purpose::Other).await?;
         let kinds = self.client().discover(api::DiscoverRequest {}).await?.into_inner();
         Ok(kinds.resources.into_iter().map(wire::resource_info).collect())
     }
@@ -305,6 +365,7 @@ impl Api for GrpcApi {
             name: target.name.clone(),
             subresource: target.subresource.clone(),
         };
+        let _permit = self.admit(Purpose::of(target)).await?;
         wire::object(self.client().get(request).await?.into_inner())
     }
 
@@ -329,6 +390,7 @@ impl Api for GrpcApi {
             name,
             subresource,
         };
+        let _permit = self.admit(Purpose::List).await?;
         let mut chunks = self.client().list(request).await?.into_inner();
         let mut list = List::default();
         while let Some(chunk) = chunks.message().await? {
@@ -361,8 +423,9 @@ impl Api for GrpcApi {
             send_initial_events: options.send_initial_events,
             timeout_seconds: options.timeout.map_or(0, wire::whole_seconds),
         };
-        let events = self.client().watch(request).await?.into_inner();
-        Ok(Box::pin(events.map(|message| wire::event(message?))))
+        let mut starting = self.start_stream().await?;
+        let events = starting.client.watch(request).await?.into_inner();
+        Ok(Box::pin(starting.started(events.map(|message| wire::event(message?)))))
     }
 
     async fn create(
@@ -381,6 +444,7 @@ impl Api for GrpcApi {
             field_validation: wire::validation(options),
             field_manager: options.field_manager.clone(),
         };
+        let _permit = self.admit(Purpose::of(target)).await?;
         wire::written(self.client().create(request).await?.into_inner())
     }
 
@@ -400,6 +464,7 @@ impl Api for GrpcApi {
             field_validation: wire::validation(options),
             field_manager: options.field_manager.clone(),
         };
+        let _permit = self.admit(Purpose::of(target)).await?;
         wire::written(self.client().update(request).await?.into_inner())
     }
 
@@ -428,6 +493,7 @@ impl Api for GrpcApi {
             field_manager: options.field_manager.clone(),
             force,
         };
+        let _permit = self.admit(Purpose::of(target)).await?;
         wire::written(self.client().patch(request).await?.into_inner())
     }
 
@@ -438,6 +504,7 @@ impl Api for GrpcApi {
             name: target.name.clone(),
             options: Some(wire::delete_options(options)),
         };
+        let _permit = self.admit(Purpose::of(target)).await?;
         let answer = self.client().delete(request).await?.into_inner();
         let object = wire::object(answer.object.unwrap_or_default())?;
         Ok(if answer.gone { Deleted::Gone(object) } else { Deleted::Terminating(object) })
@@ -460,12 +527,24 @@ impl Api for GrpcApi {
             resource_version: list.resource_version.clone(),
             resource_version_match: wire::version_match(list.resource_version_match),
         };
+        let _permit = self.admit(Purpose::Other).await?;
         let answer = self.client().delete_collection(request).await?.into_inner();
         answer.items.into_iter().map(wire::object).collect()
     }
 
     async fn shared_image(&self, node: &str, image: &str) -> Result<SharedImage> {
-        rest::shared_image::get(&self.channel, &self.sender.headers, node, image).await
+        let permit = self.admit(Purpose::Download).await?;
+        let channel = match &self.pool {
+            Some(pool) => pool.download_channel(),
+            None => self.channel.clone(),
+        };
+        let response = rest::shared_image::get(&channel, &self.sender.headers, node, image).await?;
+        Ok(response.map(|body| {
+            tonic::body::Body::new(body.map_frame(move |frame| {
+                let _held = (&permit, &channel);
+                frame
+            }))
+        }))
     }
 
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream> {
@@ -475,8 +554,9 @@ impl Api for GrpcApi {
             container: options.container.clone(),
             options: Some(wire::log_options(options)),
         };
-        let chunks = self.client().logs(request).await?.into_inner();
-        Ok(wire::log_bytes(chunks))
+        let mut starting = self.start_stream().await?;
+        let chunks = starting.client.logs(request).await?.into_inner();
+        Ok(Box::pin(starting.started(wire::log_bytes(chunks))))
     }
 
     async fn exec(
@@ -493,8 +573,9 @@ impl Api for GrpcApi {
             stdin: options.stdin,
             tty: options.tty,
         };
-        let output = self.client().exec(exec_input(start, input)).await?.into_inner();
-        Ok(wire::exec_output(output))
+        let mut starting = self.start_stream().await?;
+        let output = starting.client.exec(exec_input(start, input)).await?.into_inner();
+        Ok(Box::pin(starting.started(wire::exec_output(output))))
     }
 
     async fn attach(
@@ -511,8 +592,9 @@ impl Api for GrpcApi {
             stdin: options.stdin,
             tty: options.tty,
         };
-        let output = self.client().attach(exec_input(start, input)).await?.into_inner();
-        Ok(wire::exec_output(output))
+        let mut starting = self.start_stream().await?;
+        let output = starting.client.attach(exec_input(start, input)).await?.into_inner();
+        Ok(Box::pin(starting.started(wire::exec_output(output))))
     }
 
     async fn port_forward(
@@ -529,8 +611,9 @@ impl Api for GrpcApi {
         };
         let input = wire::begun_with(Input::Start(start), input.map(Input::Data))
             .map(|input| api::PortForwardInput { input: Some(input) });
-        let output = self.client().port_forward(input).await?.into_inner();
-        Ok(wire::port_bytes(output))
+        let mut starting = self.start_stream().await?;
+        let output = starting.client.port_forward(input).await?.into_inner();
+        Ok(Box::pin(starting.started(wire::port_bytes(output))))
     }
 }
 

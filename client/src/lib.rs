@@ -14,6 +14,7 @@ pub mod event;
 mod fuzz;
 pub mod grpc;
 pub mod kubeconfig;
+pub mod pool;
 mod proxy;
 pub mod queue;
 pub mod rest;

@@ -9,7 +9,6 @@ use skiff_apiserver::Core;
 use skiff_apiserver::authn::User;
 use skiff_apiserver::storage::fence::{ServerTerm, ServerTerms};
 use skiff_client::election::{self, Config, LeaseTerm, Term};
-use skiff_client::grpc::Channel;
 use skiff_client::{Api, GrpcApi};
 use skiff_kit::graph::Context as Part;
 use tokio::sync::watch;
@@ -35,21 +34,21 @@ pub async fn run_in_server(
 
 /// Competes for a Lease, and runs `work` whenever this process holds it.
 pub async fn run_with_lease(
-    channel: Channel,
+    api: Arc<GrpcApi>,
     config: Config,
     part: Part,
     work: Work,
 ) -> anyhow::Result<()> {
     let (announce, terms) = watch::channel(None);
     let resign = CancellationToken::new();
-    let api = GrpcApi::on(channel.clone());
     let standing =
-        skiff_kit::spawn(election::stand_for_terms(api, config, announce, resign.clone()));
-    let api = |term: &Option<LeaseTerm>| -> anyhow::Result<Arc<dyn Api>> {
+        skiff_kit::spawn(election::stand_for_terms(api.clone(), config, announce, resign.clone()));
+    let api_in_term = |term: &Option<LeaseTerm>| -> anyhow::Result<Arc<dyn Api>> {
         let term = term.as_ref().ok_or_else(election::leadership_lost)?;
-        Ok(GrpcApi::for_term(channel.clone(), term)?)
+        Ok(api.in_term(term)?)
     };
-    let outcome = run_in_terms(terms, |lease| Some(&*lease.as_ref()?.term), api, part, work).await;
+    let outcome =
+        run_in_terms(terms, |lease| Some(&*lease.as_ref()?.term), api_in_term, part, work).await;
     // Only now, when the component has stopped.
     resign.cancel();
     let _ = standing.await;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use skiff_apiserver::Config;
 use skiff_apiserver::server::connections::Limits;
-use skiff_client::{Api, ListOptions, Target};
+use skiff_client::{Api, GrpcApi, ListOptions, Patch, Target, WatchOptions, grpc};
 use skiff_kit::pki::Identity;
 use skiff_kit::tls::client_config;
 use skiff_proto::resource::{PODS, SERVICES};
@@ -18,6 +18,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::grpc::TlsServer;
+use crate::support::next;
 
 /// Long enough to distinguish a client that waits for the flood to expire from a busy machine.
 const SILENCE: Duration = Duration::from_secs(12);
@@ -80,6 +81,48 @@ async fn a_node_with_many_watches_has_streams_left_for_its_requests() {
         node.list(&services, &ListOptions::default()).await.unwrap();
     };
     tokio::time::timeout(Duration::from_secs(60), requests).await.expect("no request waits");
+}
+
+/// Only a node gets more than 1,000 streams, so this client sees the limit of an earlier server.
+#[tokio::test]
+async fn a_pooled_client_writes_while_it_has_more_watches_than_a_connection_has_streams() {
+    let face = TlsServer::with(Config::default()).await;
+    let dialer = grpc::dialer(&face.endpoint("admin", Some("system:masters"))).unwrap();
+    let api = GrpcApi::pooled(grpc::channel(dialer.clone()), dialer);
+    face.server.pod("web").await;
+    let pod = Target::one(&PODS, "default", "web");
+    let requests = async {
+        let options = WatchOptions::default();
+        let watches = join_all((0..1300).map(|_| api.watch(&pod, &options))).await;
+        let patch = Patch::Merge(r#"{"status": {"message": "written"}}"#.into());
+        api.patch(&pod.clone().subresource("status"), patch, &Default::default()).await.unwrap();
+        for watch in watches {
+            let mut watch = watch.unwrap();
+            assert_eq!(next(&mut watch).await, "ADDED web");
+            assert_eq!(next(&mut watch).await, "MODIFIED web");
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), requests).await.expect("no request waits");
+}
+
+#[tokio::test]
+async fn a_rest_watch_without_a_timeout_ends_after_30_to_60_minutes() {
+    let face = TlsServer::with(Config::default()).await;
+    let mut stream = over_http_1(&face).await;
+    let begun = tokio::time::Instant::now();
+    let request = "GET /api/v1/pods?watch=1 HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = Vec::new();
+    stream.read_buf(&mut response).await.unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200"));
+    tokio::time::pause();
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(3660);
+    // Without a short timer, the clock would skip ahead while the socket is closing.
+    while !response.ends_with(b"\r\n0\r\n\r\n") {
+        let _ = tokio::time::timeout(Duration::from_secs(1), stream.read_buf(&mut response)).await;
+        assert!(tokio::time::Instant::now() < deadline, "the watch is still open");
+    }
+    assert!(begun.elapsed() >= Duration::from_secs(1800), "{:?}", begun.elapsed());
 }
 
 /// Go's clients keep idle connections for 90 seconds. A write to one that the server has closed is lost.

@@ -1,5 +1,6 @@
 //! An agent's side of the cluster: its credentials, its identity and its connections to the servers.
 
+pub mod connector;
 pub mod credentials;
 pub mod guard;
 pub mod holder;

@@ -92,7 +92,7 @@ async fn may_learn(api: &dyn Api) -> bool {
 }
 
 /// A server that has lost touch with the others still takes connections, and refuses everything. Never returns.
-async fn watch_over(api: &dyn Api, dialer: &Dialer) {
+pub(super) async fn watch_over(api: &dyn Api, dialer: &Dialer) {
     let target = Target::one(&resource::ENDPOINT_SLICES, "default", "kubernetes");
     let (mut failures, mut told) = (0, false);
     loop {

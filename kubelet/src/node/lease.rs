@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
+use skiff_proto::status::reason;
 use skiff_proto::{Status, Timestamp, resource};
 use tokio_util::sync::CancellationToken;
 
@@ -17,13 +18,16 @@ use crate::host::edge;
 pub const NAMESPACE: &str = "kube-node-lease";
 const FIRST_RETRY: Duration = Duration::from_millis(200);
 const LAST_RETRY: Duration = Duration::from_secs(7);
+/// Leaves time for another attempt before a Lease of 40 seconds expires.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub async fn renew_forever(api: &Arc<dyn Api>, config: &Config, shutdown: &CancellationToken) {
     let own =
         ObjectWatch::follow(api.clone(), &resource::LEASES, NAMESPACE, &config.node_name, shutdown);
     let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
     loop {
-        let renewed = edge::caught("kubelet-lease", &config.node_name, renew(&**api, config)).await;
+        let renewal = renew_in_time(&**api, config);
+        let renewed = edge::caught("kubelet-lease", &config.node_name, renewal).await;
         let wait = match renewed.map_err(Status::internal).flatten() {
             Ok(()) => {
                 backoff.reset();
@@ -42,6 +46,14 @@ pub async fn renew_forever(api: &Arc<dyn Api>, config: &Config, shutdown: &Cance
             () = own.deleted.notified() => {}
         }
     }
+}
+
+async fn renew_in_time(api: &dyn Api, config: &Config) -> Result<(), Status> {
+    tokio::time::timeout(RENEW_TIMEOUT, renew(api, config)).await.unwrap_or_else(|_| {
+        let seconds = RENEW_TIMEOUT.as_secs();
+        let message = format!("the API server did not respond within {seconds} s");
+        Err(Status::new(reason::TIMEOUT, message))
+    })
 }
 
 async fn renew(api: &dyn Api, config: &Config) -> Result<(), Status> {

@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 use crate::fair::{Slot, Slots};
 
+/// One in this many connections of an address is left for [`Connection::prove_with_reserve`].
+const RESERVE_DIVISOR: usize = 16;
+
 /// How many connections there may be. Each costs some 60 KiB with TLS and HTTP/2 buffers.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -145,9 +148,24 @@ impl Connection {
         }
     }
 
-    /// Like `prove`, unless the tenant already has its part of all connections. The connection
-    /// then still works, but is closed when it is silent or when others need its place.
+    /// Like `prove`, unless the tenant already has its part of all connections, or only the reserve
+    /// of its address is left. The connection then still works, but is closed when it is silent or
+    /// when others need its place.
     pub fn prove_as(&self, tenant: &str) {
+        if *self.standing.borrow() != Standing::Stranger {
+            return;
+        }
+        let limit = self.connections.limits.of_one_address;
+        let known = self.connections.table.lock().addresses.get(&self.address).map(|of| of.known);
+        if known.unwrap_or(0) < limit - limit / RESERVE_DIVISOR {
+            self.prove_with_reserve(tenant);
+        } else {
+            self.hear();
+        }
+    }
+
+    /// Like `prove_as`, for a client that the others at its address must not keep out.
+    pub fn prove_with_reserve(&self, tenant: &str) {
         if *self.standing.borrow() != Standing::Stranger {
             return;
         }
@@ -272,6 +290,22 @@ mod tests {
         let why = tokio::select! { why = asker.outstayed() => why, () = asks => "" };
         assert_eq!(why, "the client did not authenticate in time");
         assert_eq!(begun.elapsed().as_secs(), 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clients_of_one_address_leave_it_a_reserve() {
+        let connections = Connections::new(Limits { of_one_address: 32, ..Limits::default() });
+        let is_known = |connection: &Connection| *connection.standing.borrow() == Standing::Known;
+        let mut flood = Vec::new();
+        for _ in 0..40 {
+            let connection = connections.admit(NODE).expect("is admitted");
+            connection.prove_as("shop");
+            flood.push(connection);
+        }
+        assert_eq!(flood.iter().filter(|connection| is_known(connection)).count(), 30);
+        let node = connections.admit(NODE).expect("is admitted");
+        node.prove_with_reserve("node");
+        assert!(is_known(&node));
     }
 
     #[tokio::test(start_paused = true)]

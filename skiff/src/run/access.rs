@@ -6,8 +6,7 @@ use futures_util::future::BoxFuture;
 use skiff_apiserver::Core;
 use skiff_apiserver::authn::{self, User};
 use skiff_apiserver::storage::fence::ServerTerms;
-use skiff_client::grpc::Channel;
-use skiff_client::{Api, election};
+use skiff_client::{Api, GrpcApi, election};
 use skiff_cluster::leadership::{self, Work};
 use skiff_kit::graph::Context;
 use tokio::sync::watch;
@@ -28,7 +27,7 @@ pub enum Access {
     /// The API server runs in this process.
     Local(Arc<Core>, Leadership),
     /// The connection's certificate decides the user. Without an election, the process always leads.
-    Remote(Arc<dyn Api>, Option<(Arc<election::Config>, Channel)>),
+    Remote(Arc<dyn Api>, Option<(Arc<election::Config>, Arc<GrpcApi>)>),
 }
 
 /// Whether this server leads the others, and its terms.
@@ -66,9 +65,9 @@ impl Access {
             Self::Local(core, Leadership { terms, .. }) => {
                 leadership::run_in_server(core, User::new(user, &[]), terms, part, work).await
             }
-            Self::Remote(_, Some((config, channel))) => {
+            Self::Remote(_, Some((config, api))) => {
                 let config = election::Config { name: lease.to_owned(), ..(*config).clone() };
-                leadership::run_with_lease(channel, config, part, work).await
+                leadership::run_with_lease(api, config, part, work).await
             }
             Self::Remote(api, None) => work(api, part.shutdown.clone(), part.ready()).await,
         }

@@ -11,6 +11,7 @@ use skiff_client::grpc::Channel;
 use skiff_client::{Api, GrpcApi};
 use skiff_cluster::claims::Claims;
 use skiff_cluster::expiry::publish::Machine;
+use skiff_cluster::node::connector::Connector;
 use skiff_cluster::node::credentials::Credentials;
 use skiff_cluster::node::guard::Guard;
 use skiff_cluster::node::holder::{Duplicate, Holder};
@@ -164,9 +165,11 @@ async fn run_as(
     let mut holder =
         Holder::new(api.clone(), &data_dir, &common.node_name, common.addresses.node_ip)?;
     holder.acquire().await?;
-    let kept = OfflineCache::with_connections(api.clone(), &data_dir, guard.connections());
+    // The connection's own few calls use `api`. Those of the components grow with the workload.
+    let pooled = GrpcApi::pooled(channel.clone(), Connector::new(guard.clone(), dialer.clone()));
+    let kept = OfflineCache::with_connections(pooled.clone(), &data_dir, guard.connections());
     // Without the offline cache, which the next process writes.
-    let direct: Arc<dyn Api> = api.clone();
+    let direct: Arc<dyn Api> = pooled;
     let (mut graph, conditions) = (Graph::default(), Conditions::default());
     let on_renewal = conditions.on_renewal(|| {
         CLIENT_CERTIFICATE.renewal_errors.increment();

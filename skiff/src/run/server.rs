@@ -222,6 +222,6 @@ fn remote_api(
         let dialer =
             Dialer::new(&format!("https://{local}"), tls, "").map_err(anyhow::Error::msg)?;
         dialer.learn(&servers.borrow());
-        Ok(GrpcApi::dialled(dialer))
+        Ok(GrpcApi::pooled(skiff_client::grpc::channel(dialer.clone()), dialer))
     })
 }

@@ -13,6 +13,7 @@ use skiff_client::grpc::{Channel, Server};
 use skiff_cluster::claims::Claims;
 use skiff_cluster::clock::until_outside;
 use skiff_cluster::expiry::inventory;
+use skiff_cluster::node::connector::Connector;
 use skiff_cluster::node::guard::Guard;
 use skiff_cluster::node::renew::{self, others_trusted};
 use skiff_cluster::node::{servers, version};
@@ -82,8 +83,8 @@ async fn over_the_api(global: &Global, role: Standalone) -> anyhow::Result<()> {
     let dialer = Dialer::new(&server.url, tls, &server.tls_name).map_err(anyhow::Error::msg)?;
     let channel = guard.channel(dialer.clone());
     let api = GrpcApi::on(channel.clone());
-    let access =
-        Access::Remote(api.clone(), election.map(|config| (Arc::new(config), channel.clone())));
+    let pooled = GrpcApi::pooled(channel.clone(), Connector::new(guard, dialer.clone()));
+    let access = Access::Remote(pooled.clone(), election.map(|config| (Arc::new(config), pooled)));
     let identity = node::Identity {
         trust: trust.clone(),
         serving: shown.clone(),

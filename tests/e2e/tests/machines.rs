@@ -7,6 +7,7 @@
 mod acme;
 mod address;
 mod authority;
+mod connections;
 mod encryption;
 mod expiry;
 mod faults;
