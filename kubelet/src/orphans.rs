@@ -2,7 +2,6 @@
 //! deleted while nobody looked. Looked for only after the API has been read completely.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,8 +21,8 @@ use crate::volume;
 use crate::volume::claims::VolumesInUse;
 use crate::volume::csi;
 use crate::volume::csi::{AttachedVolumes, CsiDrivers};
-use crate::worker::DeletedLogs;
 use crate::worker::pod_dir::{self, POD_FILE, network_key_of};
+use crate::worker::{ExitRecord, PodLogs};
 
 /// What cannot be removed is tried again, and told of, the more seldom the longer it lasts.
 const FIRST_RETRY: Duration = Duration::from_secs(60);
@@ -50,6 +49,7 @@ pub struct Orphans {
     pub volumes_in_use: Arc<VolumesInUse>,
     pub attached_volumes: Arc<AttachedVolumes>,
     pub csi_drivers: Arc<CsiDrivers>,
+    pub logs: Arc<PodLogs>,
 }
 
 impl Orphans {
@@ -143,9 +143,9 @@ impl Orphans {
             if known(&uid) {
                 continue;
             }
-            let Self { runtime, network, cgroups, config, .. } = self;
+            let Self { runtime, network, cgroups, config, logs, .. } = self;
             let path = entry.path();
-            let swept = sweep_folder(&**runtime, &**network, cgroups, config, &uid, &path);
+            let swept = sweep_folder(&**runtime, &**network, cgroups, config, logs, &uid);
             match swept.await {
                 Ok(()) => {
                     self.volumes_in_use.release(&uid);
@@ -199,6 +199,8 @@ pub async fn remove_all(
         Err(why) => left.push(why.to_string()),
     }
     let cgroups = Cgroups::of_host();
+    let logs = PodLogs::restore(Arc::new(config.clone()));
+    logs.expire_unknown(|_| false).await;
     let root = config.root_dir.join("pods");
     if let Ok(mut entries) = tokio::fs::read_dir(&root).await {
         while let Ok(Some(entry)) = entries.next_entry().await {
@@ -206,15 +208,13 @@ pub async fn remove_all(
             // CSI drivers are pods, and have gone with them.
             let forsaken = volume::csi::forsake(&entry.path());
             left.extend(forsaken.err().map(|why| format!("{}: {why}", entry.path().display())));
-            let swept = sweep_folder(runtime, network, &cgroups, config, &uid, &entry.path()).await;
+            let swept = sweep_folder(runtime, network, &cgroups, config, &logs, &uid).await;
             left.extend(swept.err().map(|why| format!("{}: {why}", entry.path().display())));
         }
     }
     let staged = mounts::unmount_below(&csi::volumes_dir(&config.root_dir));
     left.extend(staged.err().map(|why| why.to_string()));
-    for logs in DeletedLogs::all(config) {
-        logs.remove().await;
-    }
+    logs.remove_all().await;
     let last_logs = crate::host::last_logs::LastLogs::of(&config.root_dir);
     left.extend(volume::remove(last_logs.dir()).err().map(|why| why.to_string()));
     let removed = cgroup_layout::remove(config, &cgroups);
@@ -227,15 +227,20 @@ async fn sweep_folder(
     network: &dyn Network,
     cgroups: &Cgroups,
     config: &Config,
+    logs: &Arc<PodLogs>,
     uid: &str,
-    dir: &Path,
 ) -> Result<(), OrphanError> {
+    let dir = &config.pod_dir(uid);
     let note = tokio::fs::read(dir.join(POD_FILE)).await.unwrap_or_default();
     let note: serde_json::Value = serde_json::from_slice(&note).unwrap_or_default();
     let text = |field: &str| note[field].as_str().unwrap_or_default().to_owned();
     let pod = PodRef { namespace: text("namespace"), name: text("name"), uid: uid.to_owned() };
     if let Some(key) = network_key_of(dir, uid).await {
         network.tear_down(&pod, &key).await?;
+    }
+    // A finished pod keeps its logs until it is deleted.
+    if !ExitRecord::exists(config, uid) {
+        logs.expire(&pod).await?;
     }
     Ok(pod_dir::remove(runtime, cgroups, config, &pod, text("cgroup")).await?)
 }

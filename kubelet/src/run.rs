@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use skiff_client::{Api, Cache, ListOptions, Target};
 use skiff_proto::model::Pod;
-use skiff_proto::{FieldSelector, resource};
+use skiff_proto::{FieldSelector, Object, resource};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -28,12 +29,15 @@ use crate::node::{lease, volumes};
 use crate::pod::reference::about_node;
 use crate::ports::{Network, Runtime, RuntimeError};
 use crate::server::{self, NodeServer};
-use crate::worker::DeletedLogs;
 use crate::{device, orphans, shutdown};
 
 /// For what happened while no server answered: a watch that failed is tried again every ten seconds.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(60);
 const LIST_RETRY: Duration = Duration::from_secs(2);
+
+/// A parsed pod, until the cache's handler takes it. So the cache keeps only the metadata of a
+/// finished pod.
+type Incoming = Mutex<Option<Arc<Pod>>>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum KubeletError {
@@ -72,7 +76,6 @@ pub fn run(
         }
         let cgroup_layout = cgroup_layout::select(&config, &Cgroups::of_host());
         let config = Arc::new(Config { cgroup_layout, ..config });
-        DeletedLogs::all(&config).into_iter().for_each(DeletedLogs::remove_later);
         let components = components::build(
             api,
             runtime,
@@ -116,6 +119,7 @@ async fn start(
     } = components;
     let (mirrors, orphans) = (static_pods.static_pods.clone(), static_pods.orphans.clone());
     let image_gc = eviction.image_gc.clone();
+    let logs = eviction.logs.clone();
 
     tasks.spawn(eviction.holds.clone().resume_all());
     let config = node.config.clone();
@@ -136,6 +140,9 @@ async fn start(
     tasks.spawn(async move { static_pods.run().await });
     let last_logs = LastLogs::of(&node.config.root_dir);
     tokio::task::spawn_blocking(move || last_logs.remove_expired());
+    keep_running(tasks, "logs of deleted pods", logs.clone(), |logs| {
+        Box::pin(logs.expire_forever())
+    });
     if let Some(server) = node_server {
         let usage = endpoints.grpc.usage.clone();
         keep_running(tasks, "usage history", usage, |usage| Box::pin(usage.sample_forever()));
@@ -182,11 +189,15 @@ async fn start(
     let changed = Arc::new(Notify::new());
     let inputs = (workers.clone(), mirrors.clone(), changed.clone());
     let own = FieldSelector::equal("spec.nodeName", &node.config.node_name);
-    let cache = Cache::<Pod>::typed(node.api.clone(), &resource::PODS)
+    let parse = |object: &Arc<Object>| Ok(Incoming::new(Some(Arc::new(object.parse()?))));
+    let cache = Cache::projected(node.api.clone(), &resource::PODS, parse)
+        .without_content()
         .fields(own.clone())
         .on_change(move |change| {
             let (workers, mirrors, changed) = &inputs;
-            workers.changed(&mirrors.take_mirrors(&change));
+            let old = change.old.map(|entry| &*entry.object);
+            let new = change.new.and_then(|entry| entry.value.lock().take());
+            workers.changed(old, mirrors.take_mirror(change.key, new));
             changed.notify_one();
         })
         .start(&node.shutdown);
@@ -202,16 +213,18 @@ async fn start(
     if registered.await.is_err() {
         return;
     }
-    if !is_registered {
-        // The cache may lack new pods, whose files must not be cleaned up.
-        let _ =
-            tokio::time::timeout(CATCHES_UP_WITHIN, caught_up(&*node.api, &cache, own, &changed))
-                .await;
-    }
+    // The offline cache lacks new and finished pods, whose files must not be cleaned up.
+    let has_all_pods = is_registered
+        || tokio::time::timeout(CATCHES_UP_WITHIN, caught_up(&*node.api, &cache, own, &changed))
+            .await
+            .is_ok();
     tasks.spawn(async move { local_volumes.reclaim_forever().await });
     keep_running(tasks, "CSI drivers", plugins, |plugins| Box::pin(plugins.follow_forever()));
     keep_running(tasks, "image garbage collection", image_gc, |gc| Box::pin(gc.collect_forever()));
     tasks.spawn(async move {
+        if has_all_pods {
+            logs.expire_unknown(|uid| workers.knows(uid)).await;
+        }
         mirrors.loaded().await;
         let is_known = |uid: &str| mirrors.may_be_wanted(uid) || workers.has(uid);
         edge::forever("kubelet", "leftovers", || {
@@ -232,7 +245,7 @@ fn keep_running<T: Send + Sync + 'static>(
 }
 
 /// Returns once all pods are known here that the server has for this node.
-async fn caught_up(api: &dyn Api, cache: &Cache<Pod>, own: FieldSelector, news: &Notify) {
+async fn caught_up(api: &dyn Api, cache: &Cache<Incoming>, own: FieldSelector, news: &Notify) {
     let options = ListOptions { fields: own, ..ListOptions::default() };
     let pods = Target::all(&resource::PODS, "");
     let there = loop {

@@ -36,7 +36,7 @@ use crate::pod::storage_limits::signed;
 use crate::pod::termination::{EVICTED, IMMEDIATE_GRACE, StopReason, is_critical};
 use crate::ports::{self, ContainerState, Phase, Runtime};
 use crate::volume::trash::Trash;
-use crate::worker::{DeletedLogs, WorkerHandle, Workers};
+use crate::worker::{PodLogs, WorkerHandle, Workers};
 
 /// How long the next eviction waits for a pod's resources to be freed, as upstream.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,6 +52,7 @@ pub struct EvictionDeps {
     pub recorder: Recorder,
     pub cgroups: Cgroups,
     pub workers: Arc<Workers>,
+    pub logs: Arc<PodLogs>,
     pub admission: Arc<Admission>,
     pub pressure: Arc<NodePressure>,
     pub image_gc: Arc<ImageGc>,
@@ -313,14 +314,15 @@ impl Monitor {
 
     /// Removes what finished pods left behind, then unused images. Returns what is available then.
     async fn reclaim(&self, breach: &Breach) -> i64 {
-        for logs in DeletedLogs::all(&self.deps.config) {
-            logs.remove().await;
-        }
+        self.deps.logs.remove_all().await;
         let finished: Vec<_> =
             self.handles().filter(|handle| is_terminal(&handle.desired.borrow().pod)).collect();
         finished.iter().for_each(|handle| handle.stop(StopReason::DiskReclaim, IMMEDIATE_GRACE));
         let cleanups = join_all(finished.iter().map(|handle| handle.stopped()));
         drop(timeout(CLEANUP_TIMEOUT, cleanups).await);
+        if !finished.is_empty() {
+            self.deps.logs.remove_all().await;
+        }
         let available = self.settled(breach).await;
         let shares_disk_with_images =
             device(self.directory(breach.signal)) == device(self.directory(Signal::ImageFs));

@@ -2,13 +2,23 @@
 //! volume, a request), which fails with `Panicked` as with any error; or a loop that serves all
 //! of them, which begins again after a pause.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics::{self, Panicked};
+
+use super::soft_limit::SoftLimit;
+
+const THREADS_PER_PART: usize = 4;
+/// Blocking work that takes longer no longer counts toward the limit.
+const SLOW_WORK: Duration = Duration::from_millis(500);
+static LIMITS: Mutex<BTreeMap<&str, Arc<SoftLimit>>> = Mutex::new(BTreeMap::new());
 
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LAST_RETRY: Duration = Duration::from_secs(60);
@@ -28,20 +38,29 @@ pub async fn caught<T>(
     panics::caught(drilled).await.inspect_err(|panicked| panicked.tell(part, &object))
 }
 
-/// Blocking work on a thread for such; a panic is an error like the others.
+/// Runs blocking work on another thread, and returns a panic as an error.
+///
+/// Each `part` has its own limit of threads. So work for thousands of pods needs only a few, and
+/// slow volumes do not delay an eviction.
 pub async fn blocking<T: Send + 'static>(
     part: &'static str,
     object: String,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let done = tokio::task::spawn_blocking(move || {
+    let limit = LIMITS.lock().entry(part).or_insert_with(new_limit).clone();
+    let caught = move || {
         let drilled = || {
             panics::drill(part, &object);
             work()
         };
         panics::catch(drilled).inspect_err(|panicked| panicked.tell(part, &object))
-    });
+    };
+    let done = Box::pin(limit.run(async { tokio::task::spawn_blocking(caught).await }));
     done.await.map_err(io::Error::other)?.map_err(io::Error::other)
+}
+
+fn new_limit() -> Arc<SoftLimit> {
+    Arc::new(SoftLimit::new(THREADS_PER_PART, SLOW_WORK))
 }
 
 /// Runs what never ends by itself, again and again if it panics.
@@ -95,6 +114,22 @@ mod tests {
         );
         assert!(panics::count() > before);
         assert_eq!(blocking("kubelet-volume", "x".into(), || 1).await.expect("works"), 1);
+    }
+
+    /// The paused clock stands still while a thread works, so no work counts as slow.
+    #[tokio::test(start_paused = true)]
+    async fn work_for_many_objects_runs_on_few_threads() {
+        use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+        static RUNNING: AtomicUsize = AtomicUsize::new(0);
+        let work = || {
+            let count = RUNNING.fetch_add(1, SeqCst) + 1;
+            std::thread::sleep(Duration::from_millis(2));
+            RUNNING.fetch_sub(1, SeqCst);
+            count
+        };
+        let all = (0..100).map(|pod| blocking("test", pod.to_string(), work));
+        let counts = futures_util::future::try_join_all(all).await.expect("works");
+        assert!(counts.iter().all(|count| *count <= THREADS_PER_PART), "{counts:?}");
     }
 
     #[tokio::test]

@@ -38,8 +38,16 @@ impl LastLogs {
         self.0.join(format!("{:x}-{:x}-{log:x}", hash64(namespace), hash64(name_stem(name))))
     }
 
-    /// Copies the end of the last two runs of each container.
-    pub fn save(&self, logs: &Path) -> io::Result<()> {
+    /// Copies the end of the last two runs of each container, from these pods' log directories.
+    pub fn save(&self, pods: &[PathBuf]) -> io::Result<()> {
+        let mut result = Ok(());
+        for logs in pods {
+            result = result.and(self.save_pod(logs));
+        }
+        result.and(self.trim(MAX_BYTES))
+    }
+
+    fn save_pod(&self, logs: &Path) -> io::Result<()> {
         for container in fs::read_dir(logs)?.take(MAX_CONTAINERS) {
             let container = container?;
             for (run, previous) in runs(&container.path()).into_iter().zip([false, true]) {
@@ -51,7 +59,7 @@ impl LastLogs {
                 )?;
             }
         }
-        self.trim(MAX_BYTES)
+        Ok(())
     }
 
     pub fn remove_expired(&self) -> io::Result<()> {
@@ -123,7 +131,7 @@ mod tests {
             for (attempt, text) in (8..).zip(runs) {
                 fs::write(logs.join(format!("app/{attempt}.log")), text).expect("writes");
             }
-            last.save(&logs).expect("saves");
+            last.save(std::slice::from_ref(&logs)).expect("saves");
             logs
         };
         let long = "a long line\n".repeat(100_000) + "the end\n";

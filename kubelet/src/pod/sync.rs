@@ -12,8 +12,9 @@ use skiff_proto::model::Pod;
 use super::history::latest;
 use super::plan::{self, Action, KillPod};
 use super::resize::{self, Resize};
+use super::source::is_static;
 use super::status::Waiting;
-use super::termination::StopRequest;
+use super::termination::{StopReason, StopRequest};
 use crate::ports::{ContainerState, Phase};
 
 /// How long the status shows `ErrImagePull` before `ImagePullBackOff`.
@@ -28,6 +29,8 @@ pub struct Input<'a> {
     pub desired: &'a Pod,
     /// The reported phase is Succeeded or Failed.
     pub finished: bool,
+    /// The final status is on the node's disk, and the pod's release has begun.
+    pub has_exit_record: bool,
     pub admission: AdmissionStage,
     pub stop: Option<&'a StopRequest>,
     pub resize: &'a Resize,
@@ -77,8 +80,10 @@ pub enum Step {
     WatchReferences,
     RefreshVolumes,
     ReportStatus,
+    /// For a finished pod that keeps its containers.
     ReleaseVolumes,
-    RemoveLogs,
+    /// Ends the plan. Frees all that a finished pod holds, except its logs and its exit record.
+    Release,
     /// Ends the plan. The runtime must be observed again afterwards.
     Run(Vec<Action>),
     /// Waits until the API has the status.
@@ -143,6 +148,9 @@ pub fn status_delay(pod: &Pod, states: &[ContainerState], now: SystemTime) -> Op
 
 pub fn plan(input: &Input<'_>) -> Vec<Step> {
     let plan::Input { pod, sandboxes, containers, now, .. } = input.runtime;
+    if input.has_exit_record {
+        return vec![Step::Release];
+    }
     let actions = plan::plan(&input.runtime);
     if let Some(step) = verdict(input, &actions) {
         return vec![step];
@@ -154,6 +162,10 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
     if !starts || status_delay(pod, containers, now).is_none() {
         steps.push(Step::ReportStatus);
     }
+    if input.finished && actions.is_empty() && !keeps_containers(input) {
+        steps.push(Step::Release);
+        return steps;
+    }
     if input.finished && !runs && input.volumes != VolumeStage::Released {
         steps.push(Step::ReleaseVolumes);
     }
@@ -162,17 +174,18 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
         [Action::WaitUntil(time)] => Some(time),
         _ => return [steps, vec![Step::Run(actions)]].concat(),
     };
-    if let Some(stop) = input.stop.filter(|_| input.finished) {
-        // An eviction does not wait for the API, whose disk may be the full one.
-        steps.push(if stop.frees_disk() { Step::RemoveLogs } else { Step::FlushStatus });
-        if stop.frees_disk() && !sandboxes.is_empty() {
-            let removals = sandboxes.iter().map(|s| Action::RemoveSandbox { id: s.id.clone() });
-            return [steps, vec![Step::Run(removals.collect())]].concat();
-        }
-        steps.push(Step::ConfirmStop);
+    if input.finished && input.stop.is_some() {
+        steps.extend([Step::FlushStatus, Step::ConfirmStop]);
     }
     steps.extend(settle(input, vec![wait, input.volume_refresh.filter(|_| has_sandbox)]));
     steps
+}
+
+/// True if a finished pod must not get an exit record, because it may run again after a reboot.
+/// A static pod does. So does a pod that a shutdown has stopped, if the API never learns of that.
+fn keeps_containers(input: &Input<'_>) -> bool {
+    is_static(input.runtime.pod)
+        || input.stop.is_some_and(|stop| stop.reason == StopReason::NodeShutdown)
 }
 
 /// The step that decides whether the pod may run. All others wait for it.
@@ -209,8 +222,8 @@ fn prepare(input: &Input<'_>, has_sandbox: bool) -> Vec<Step> {
         (is_allocated && input.resize.pending.is_some(), Step::CancelResize),
         (!ended && images(pod).ne(input.protected_images), Step::ProtectImages),
         (ended && !input.protected_images.is_empty(), Step::ReleaseImages),
-        (true, Step::WatchReferences),
-        (has_sandbox && is_stale, Step::RefreshVolumes),
+        (!ended, Step::WatchReferences),
+        (!ended && has_sandbox && is_stale, Step::RefreshVolumes),
     ];
     steps.into_iter().filter_map(|(is_due, step)| is_due.then_some(step)).collect()
 }

@@ -49,7 +49,12 @@ impl StopRequest {
         }
     }
 
-    /// True if the pod also loses its containers and logs.
+    /// An evicted pod also loses its logs.
+    pub fn is_eviction(&self) -> bool {
+        matches!(self.reason, StopReason::Evicted(_))
+    }
+
+    /// True if the node has already claimed the pod's disk space.
     pub fn frees_disk(&self) -> bool {
         self.reason != StopReason::NodeShutdown
     }

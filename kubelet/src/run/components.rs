@@ -41,8 +41,8 @@ use crate::volume::reclaim::LocalVolumes;
 use crate::volume::tokens::Tokens;
 use crate::volume::trash::Trash;
 use crate::worker::{
-    AllocationDeps, Configurer, ContainerDeps, CsiRequests, Objects, PodImages, SandboxDeps,
-    VolumeDeps, WorkerDeps, Workers,
+    AllocationDeps, Configurer, ContainerDeps, CsiRequests, Objects, PodImages, PodLogs,
+    SandboxDeps, VolumeDeps, WorkerDeps, Workers,
 };
 
 /// A struct literal in which a bare field name stands for a clone of that variable.
@@ -82,6 +82,7 @@ pub fn build(
         Arc::new(Holds::new(runtime.clone(), config.clone(), recorder.clone(), shutdown.clone()));
     let volumes_in_use = Arc::<VolumesInUse>::default();
     volumes_in_use.restore(&config.root_dir.join("pods"));
+    let logs = PodLogs::restore(config.clone());
     let trash = Arc::new(Trash::new(config.clone()));
     let moves = Moves::restore(
         api.clone(),
@@ -110,7 +111,7 @@ pub fn build(
         allocatable: Capacity { size: allocatable, pods: config.max_pods }
     }));
     let sandbox = Arc::new(with_clones!(SandboxDeps {
-        api, runtime, network, config, recorder, cgroups, starts; allocatable: allocatable
+        api, runtime, network, config, recorder, cgroups, logs, starts; allocatable: allocatable
     }));
     let containers = Arc::new(with_clones!(ContainerDeps {
         runtime, config, recorder, starts, holds;
@@ -166,13 +167,14 @@ pub fn build(
             shutdown
         })),
         eviction: with_clones!(EvictionDeps {
-            runtime, config, recorder, cgroups, workers, admission, pressure, image_gc, holds, trash
+            runtime, config, recorder, cgroups, workers, admission, pressure, image_gc, holds, trash,
+            logs
         }),
         static_pods: with_clones!(StaticPodManager {
             api, config, recorder, static_pods, workers, shutdown;
             orphans: Arc::new(with_clones!(Orphans {
                 runtime, network, config, cgroups, devices, volumes_in_use, attached_volumes,
-                csi_drivers
+                csi_drivers, logs
             }))
         }),
         local_volumes: with_clones!(LocalVolumes {

@@ -21,6 +21,7 @@ use crate::host::cri_log::{Reader, Selection};
 use crate::host::edge;
 use crate::host::last_logs::{self, LastLogs};
 use crate::ports::{ContainerState, Phase, PodRef, Runtime};
+use crate::worker::ExitRecord;
 
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;
 
@@ -86,7 +87,10 @@ impl Service {
             .partition(|c| c.phase == Phase::Created);
         containers.sort_by_key(|c| (c.attempt, c.created_at));
         let is_removed = containers.is_empty() && starting.is_empty();
-        let (path, follow) = if let Some(path) =
+        // After the runtime is read, because the record is written before the containers go.
+        let (path, follow) = if ExitRecord::exists(&self.config, &request.uid) {
+            (self.of_finished_pod(&request, options.previous)?, None)
+        } else if let Some(path) =
             self.of_deleted_pod(&request, options.previous).filter(|_| is_removed)
         {
             (path, None)
@@ -125,6 +129,24 @@ impl Service {
             uid: request.uid.clone(),
         };
         self.config.pod_log_dir(&pod).join(&request.container)
+    }
+
+    /// The log of a container's last run or of the one before, even if it is empty.
+    fn of_finished_pod(
+        &self,
+        request: &NodeLogsRequest,
+        previous: bool,
+    ) -> Result<PathBuf, Status> {
+        let dir = self.folder(request);
+        let is_plain = !request.container.contains(['/', '.']);
+        let entries = is_plain.then(|| std::fs::read_dir(&dir).ok()).flatten();
+        let attempts = entries.into_iter().flatten().flatten().filter_map(|entry| {
+            entry.file_name().to_str()?.strip_suffix(".log")?.parse::<u32>().ok()
+        });
+        let attempt = attempts.max().and_then(|last| last.checked_sub(previous.into()));
+        let path = attempt.map(|attempt| dir.join(format!("{attempt}.log")));
+        path.filter(|path| path.exists())
+            .ok_or_else(|| skiff_proto::Status::not_found(&resource::PODS, &request.pod).into())
     }
 
     /// The log itself while the node still has it, and later its end.

@@ -13,7 +13,7 @@ mod plan;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use skiff_client::Change;
+use skiff_proto::ObjectKey;
 use skiff_proto::model::Pod;
 use skiff_proto::static_pod::mirrored_uid;
 use tokio::sync::Notify;
@@ -39,22 +39,18 @@ impl StaticPods {
         self.state.lock()
     }
 
-    /// Records a change to one of the node's pods in the API, and returns it without the sides
-    /// that are mirror pods.
-    pub fn take_mirrors<'a>(&self, change: &Change<'a, Pod>) -> Change<'a, Pod> {
-        let is_mirror = |pod: &Arc<Pod>| mirrored_uid(pod).is_some();
-        if let Some(new) = change.new.filter(|new| is_mirror(&new.value)) {
-            self.state().mirrors.insert(change.key.clone(), new.value.clone());
+    /// Records a change to one of the node's pods in the API. Returns the new version, unless it
+    /// is a mirror pod.
+    pub fn take_mirror(&self, key: &ObjectKey, new: Option<Arc<Pod>>) -> Option<Arc<Pod>> {
+        if let Some(mirror) = new.as_ref().filter(|pod| mirrored_uid(pod).is_some()) {
+            self.state().mirrors.insert(key.clone(), mirror.clone());
             self.wake_mirrors.notify_one();
-        } else if change.old.is_some_and(|old| is_mirror(&old.value)) {
-            self.state().mirrors.remove(change.key);
+            return None;
+        }
+        if self.state().mirrors.remove(key).is_some() {
             self.wake_mirrors.notify_one();
         }
-        Change {
-            key: change.key,
-            old: change.old.filter(|old| !is_mirror(&old.value)),
-            new: change.new.filter(|new| !is_mirror(&new.value)),
-        }
+        new
     }
 
     pub fn api_synced(&self) {

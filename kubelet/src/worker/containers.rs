@@ -118,21 +118,25 @@ impl Containers {
             }
             let container = find_container(pod, &state.name);
             let policy = container.map_or("", |c| c.termination_message_policy.as_str());
-            let logged = async {
-                let settled = self.deps.runtime.settle(&state.id);
-                let settled = tokio::time::timeout(LOG_FLUSH_TIMEOUT, settled).await;
-                if let Ok(Err(why)) = settled {
-                    tracing::debug!(
-                        container = state.id,
-                        "the container's log may be incomplete: {why}"
-                    );
-                }
-            };
-            let message = termination_message(state, policy, logged).await;
+            let message = termination_message(state, policy, self.flush_log(&state.id)).await;
             self.state().messages.insert(state.id.clone(), message);
         }
         let mut state = self.state();
         state.messages.retain(|id, _| observed.containers.iter().any(|c| c.id == *id));
+    }
+
+    /// Returns when the logs of the exited containers are complete.
+    pub async fn flush_logs(&self, observed: &Observed) {
+        for state in observed.containers.iter().filter(|c| c.phase == Phase::Exited) {
+            self.flush_log(&state.id).await;
+        }
+    }
+
+    async fn flush_log(&self, id: &str) {
+        let settled = tokio::time::timeout(LOG_FLUSH_TIMEOUT, self.deps.runtime.settle(id)).await;
+        if let Ok(Err(why)) = settled {
+            tracing::debug!(container = id, "the container's log may be incomplete: {why}");
+        }
     }
 
     /// A failure goes into the container's status, and does not affect the pod's other containers.

@@ -74,20 +74,18 @@ impl Worker {
         self.deps.volumes.volumes_in_use.mark_stopped(&self.pod_ref.uid);
         let observed = self.containers.list().await?;
         self.report_status(pod, &observed);
-        for sandbox in &observed.sandboxes {
-            // A retry reports the status again.
-            self.containers.record_exits(&observed, &sandbox.id);
-            self.sandbox.remove(&sandbox.id).await?;
-        }
-        self.sandbox.remove_network_except(None).await?;
         // Before the object is deleted, because a replacement pod may need the same host port.
-        self.allocation.release();
+        self.remove_sandboxes(&observed).await?;
         if self.handle.unless_removed(self.status.flush()).await.is_some()
             && self.unmount_external(pod).await
         {
             self.delete_object(pod).await;
         }
-        self.volumes.report_unmounts(self.sandbox.remove_files(pod)).await
+        // First, because after a crash only the pod's directory names its logs.
+        let expired = self.deps.sandbox.logs.expire(&self.pod_ref).await;
+        self.remove_files(pod).await?;
+        let (operation, what) = ("remove the logs of", self.pod_ref.to_string());
+        expired.map_err(|why| SyncError::Files { operation, what, why })
     }
 
     /// Once the object is gone, a driver may delete the volumes, and a drained host may be turned

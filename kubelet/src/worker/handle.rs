@@ -90,6 +90,10 @@ impl WorkerHandle {
         self.stopped.cancelled().await;
     }
 
+    pub(super) fn mark_removed(&self) {
+        self.desired.send_modify(|desired| (desired.removed, desired.restored) = (true, None));
+    }
+
     pub(super) fn confirm_stop(&self) {
         self.stopped.cancel();
     }

@@ -1,6 +1,7 @@
 //! The symlinks in `/var/log/containers`, where most log collectors look by default. They parse
 //! the pod, namespace and container from the name: `POD_NAMESPACE_CONTAINER-ID.log`.
 
+use std::collections::HashSet;
 use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,6 +12,7 @@ use crate::ports::PodRef;
 
 /// The longest file name, less `.log`.
 const STEM_MAX_BYTES: usize = 251;
+const POD_KEY_BYTES: usize = 128;
 
 /// Links the log of a container that has just started. A failure does not affect the container.
 pub async fn link(config: &Config, pod: &PodRef, container: &str, id: &str, log: &Path) {
@@ -25,14 +27,21 @@ pub async fn link(config: &Config, pod: &PodRef, container: &str, id: &str, log:
     }
 }
 
-/// Removes the links into a pod's log directory. Blocking.
-pub fn remove(pod_logs: &Path) {
-    if let Some(links) = links_dir(pod_logs) {
-        let name = pod_logs.file_name().unwrap_or_default().to_string_lossy();
-        remove_where(&links, name.split('_').nth(1).unwrap_or_default(), |_, target| {
-            target.starts_with(pod_logs)
-        });
+/// Removes the links into these pods' log directories. Blocking.
+pub fn remove(pod_logs: &[PathBuf]) {
+    let dirs: HashSet<&Path> = pod_logs.iter().map(PathBuf::as_path).collect();
+    let names = pod_logs.iter().filter_map(|dir| dir.file_name()?.to_str()?.split('_').nth(1));
+    let pods: HashSet<&str> = names.map(pod_key).collect();
+    // `--log-dir` may have changed since a pod was deleted.
+    let links: HashSet<PathBuf> = pod_logs.iter().filter_map(|dir| links_dir(dir)).collect();
+    for links in links {
+        remove_where(&links, &pods, |_, target| target.ancestors().any(|dir| dirs.contains(dir)));
     }
+}
+
+/// The part of a pod's name that neither its links nor its log directory truncate.
+fn pod_key(name: &str) -> &str {
+    bounded::beginning(name, POD_KEY_BYTES)
 }
 
 /// `containers`, beside the log directory if that is named `pods`. With any other `--log-dir`,
@@ -46,18 +55,24 @@ fn links_dir(pod_logs: &Path) -> Option<PathBuf> {
 /// alone, because a log is briefly missing while it is rotated.
 fn create(links: &Path, pod: &str, name: &str, log: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o750).create(links)?;
+    let link = links.join(name);
+    // A container's first run has no earlier links, so it need not read those of all other pods.
+    if log.ends_with("0.log") && symlink(log, &link).is_ok() {
+        return Ok(());
+    }
     // A truncated name may be the same for every restart.
-    remove_where(links, pod, |link, target| {
+    remove_where(links, &HashSet::from([pod_key(pod)]), |link, target| {
         target.parent() == log.parent() && (link.ends_with(name) || !target.exists())
     });
-    symlink(log, links.join(name))
+    symlink(log, link)
 }
 
-/// Reads only the links whose names begin with `pod`, because deleted pods may have left many.
-fn remove_where(links: &Path, pod: &str, is_stale: impl Fn(&Path, &Path) -> bool) {
-    let prefix = bounded::beginning(pod, STEM_MAX_BYTES).as_bytes();
-    let names = fs::read_dir(links).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    for name in names.filter(|name| name.as_encoded_bytes().starts_with(prefix)) {
+/// Reads only the links of `pods`, because finished pods may have many.
+fn remove_where(links: &Path, pods: &HashSet<&str>, is_stale: impl Fn(&Path, &Path) -> bool) {
+    let entries = fs::read_dir(links).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let is_of_pods = |name: &String| pods.contains(pod_key(name.split('_').next().unwrap_or("")));
+    for name in names.filter(is_of_pods) {
         let link = links.join(name);
         if fs::read_link(&link).is_ok_and(|target| is_stale(&link, &target))
             && let Err(why) = fs::remove_file(&link)

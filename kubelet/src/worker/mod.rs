@@ -1,4 +1,4 @@
-//! One task for each pod. A change of the pod, of an object that it refers to, of the runtime or of
+//! One task for each pod that has not finished. A change of the pod, of an object that it refers to, of the runtime or of
 //! a probe's result wakes it, and so does a timer. It then observes, plans with
 //! [`crate::pod::sync`], and hands each step to an executor.
 //!
@@ -10,9 +10,9 @@ mod allocation;
 mod configure;
 mod containers;
 mod csi;
-mod deleted_logs;
 mod deletion;
 mod error;
+mod exit_record;
 mod handle;
 mod hooks;
 mod images;
@@ -21,7 +21,9 @@ mod message;
 mod mounts;
 mod objects;
 pub(crate) mod pod_dir;
+mod pod_logs;
 mod registry;
+mod release;
 mod sandbox;
 mod status_writer;
 mod stop;
@@ -29,7 +31,6 @@ mod storage_limits;
 mod sync;
 mod volumes;
 
-pub(crate) use deleted_logs::DeletedLogs;
 use std::time::SystemTime;
 
 use crate::ports::{ContainerState, Phase, SandboxState};
@@ -38,9 +39,11 @@ pub use allocation::AllocationDeps;
 pub use configure::Configurer;
 pub use containers::ContainerDeps;
 pub use csi::CsiRequests;
+pub use exit_record::ExitRecord;
 pub use handle::{Pause, WorkerHandle};
 pub use images::PodImages;
 pub use objects::Objects;
+pub use pod_logs::PodLogs;
 pub use registry::Workers;
 pub use sandbox::SandboxDeps;
 pub use sync::WorkerDeps;

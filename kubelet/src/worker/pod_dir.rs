@@ -1,10 +1,9 @@
 //! A pod's directory. Its files name what must be cleaned up, even if the pod is no longer known.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use super::error::SyncError;
-use super::{DeletedLogs, log_links};
 use crate::config::Config;
 use crate::host::cgroup::Cgroups;
 use crate::host::edge;
@@ -48,7 +47,7 @@ pub async fn release_images(runtime: &dyn Runtime, pod_dir: &Path, uid: &str) {
     }
 }
 
-/// Removes the pod's cgroup and volumes, and the directory last. Its logs are removed later.
+/// Removes the pod's cgroup and volumes, and the directory last. Its logs stay.
 pub async fn remove(
     runtime: &dyn Runtime,
     cgroups: &Cgroups,
@@ -56,9 +55,8 @@ pub async fn remove(
     pod: &PodRef,
     cgroup: String,
 ) -> io::Result<()> {
-    let (dir, logs, cgroups) = (config.pod_dir(&pod.uid), config.pod_log_dir(pod), cgroups.clone());
+    let (dir, cgroups) = (config.pod_dir(&pod.uid), cgroups.clone());
     release_images(runtime, &dir, &pod.uid).await;
-    let deleted_logs = DeletedLogs::of(config, &pod.uid);
     let remove = move || {
         if !cgroup.is_empty()
             && let Err(why) = cgroups.remove(&cgroup)
@@ -66,21 +64,9 @@ pub async fn remove(
             tracing::warn!(cgroup, "failed to remove the pod's cgroup: {why}");
         }
         volume::tear_down(&dir)?;
-        deleted_logs.keep(&logs)?;
         volume::remove(&dir)
     };
-    let removed = edge::blocking("kubelet-volume", pod.to_string(), remove).await.flatten();
-    DeletedLogs::of(config, &pod.uid).remove_later();
-    removed
-}
-
-/// Blocking.
-pub fn remove_logs(dir: &Path) -> io::Result<()> {
-    log_links::remove(dir);
-    match volume::remove(dir) {
-        Err(why) if why.kind() != ErrorKind::InvalidFilename => Err(why),
-        _ => Ok(()),
-    }
+    edge::blocking("kubelet-volume", pod.to_string(), remove).await.flatten()
 }
 
 #[cfg(test)]

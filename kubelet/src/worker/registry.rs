@@ -1,23 +1,25 @@
-//! Which pods have a worker: those that the API binds to this node. A handler of the pod
+//! Which pods have a worker: those that the API binds to this node, until they have finished. A handler of the pod
 //! cache and of the runtime's events, it only hands on what pods should be, and wakes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use skiff_client::{Change, cache::Entry};
+use skiff_proto::Object;
 use skiff_proto::model::Pod;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
+use super::exit_record::ExitRecord;
 use super::handle::{Desired, WorkerHandle};
-use super::sync::{Worker, WorkerDeps};
+use super::sync::{Outcome, Worker, WorkerDeps};
 use crate::host::edge::{self, Pauses};
+use crate::pod::plan::is_terminal;
 use crate::pod::reference::{about_pod, pod_ref};
 use crate::pod::source::is_static_uid;
 use crate::pod::status::conditions::of_others;
-use crate::ports::RuntimeEvent;
+use crate::ports::{PodRef, RuntimeEvent};
 
 /// The safety net under lost events.
 const RELOOK: Duration = Duration::from_secs(300);
@@ -26,6 +28,8 @@ pub struct Workers {
     deps: Arc<WorkerDeps>,
     shutdown: CancellationToken,
     workers: Mutex<HashMap<String, Arc<WorkerHandle>>>,
+    /// The UIDs of the pods that have an exit record and no worker. Locked after `workers`.
+    finished: Mutex<HashSet<String>>,
     powers_off: CancellationToken,
     /// A sandbox or container without a worker was heard of.
     pub orphans: Arc<Notify>,
@@ -40,6 +44,7 @@ impl Workers {
             powers_off: CancellationToken::new(),
             static_pod_ended: Notify::new(),
             workers: Mutex::default(),
+            finished: Mutex::default(),
             orphans: Arc::default(),
         })
     }
@@ -50,6 +55,12 @@ impl Workers {
 
     pub fn has(&self, uid: &str) -> bool {
         self.lock().contains_key(uid)
+    }
+
+    /// True for a pod with a worker, and for a finished pod that is not deleted.
+    pub fn knows(&self, uid: &str) -> bool {
+        let workers = self.lock();
+        workers.contains_key(uid) || self.finished.lock().contains(uid)
     }
 
     pub fn get(&self, uid: &str) -> Option<Arc<WorkerHandle>> {
@@ -73,19 +84,27 @@ impl Workers {
     }
 
     /// Where the API's pods come in. A pod of a known name and another uid is another pod.
-    pub fn changed(self: &Arc<Self>, change: &Change<'_, Pod>) {
-        let uid = |entry: Option<&Entry<Pod>>| entry.map(|e| e.value.metadata.uid.clone());
-        let (old, new) = (uid(change.old), uid(change.new));
-        if let (Some(uid), Some(entry)) = (&old, change.old)
-            && new.as_ref() != Some(uid)
-            && let Some(handle) = self.lock().get(uid)
+    pub fn changed(self: &Arc<Self>, old: Option<&Object>, new: Option<Arc<Pod>>) {
+        if let Some(old) = old
+            && new.as_ref().is_none_or(|new| new.metadata.uid != old.uid())
         {
-            handle
-                .desired
-                .send_replace(Desired { removed: true, ..Desired::new(entry.value.clone()) });
+            self.remove(old);
         }
-        if let (Some(uid), Some(entry)) = (new, change.new) {
-            self.update(&uid, Desired::new(entry.value.clone()));
+        if let Some(pod) = new {
+            self.update(&pod.metadata.uid, Desired::new(pod.clone()));
+        }
+    }
+
+    fn remove(&self, pod: &Object) {
+        let workers = self.lock();
+        if let Some(handle) = workers.get(pod.uid()) {
+            handle.mark_removed();
+        } else if self.finished.lock().remove(pod.uid()) {
+            self.deps.sandbox.logs.expire_later(PodRef {
+                namespace: pod.namespace().to_owned(),
+                name: pod.name().to_owned(),
+                uid: pod.uid().to_owned(),
+            });
         }
     }
 
@@ -95,9 +114,7 @@ impl Workers {
 
     pub fn remove_static(&self, uid: &str) {
         if let Some(handle) = self.lock().get(uid) {
-            handle
-                .desired
-                .send_modify(|desired| (desired.removed, desired.restored) = (true, None));
+            handle.mark_removed();
         }
     }
 
@@ -129,57 +146,75 @@ impl Workers {
         self.start(&mut workers, uid, desired);
     }
 
+    /// True if the pod has finished, and neither the API nor the node waits for anything. The
+    /// sweep for orphans removes what an interrupted release has left.
+    fn needs_no_worker(&self, desired: &Desired) -> bool {
+        let metadata = &desired.pod.metadata;
+        is_terminal(&desired.pod)
+            && !desired.removed
+            && metadata.deletion_grace_period_seconds.unwrap_or(0) == 0
+            && ExitRecord::exists(&self.deps.sandbox.config, &metadata.uid)
+    }
+
+    /// Starts a worker, if the pod needs one.
     fn start(
         self: &Arc<Self>,
         workers: &mut HashMap<String, Arc<WorkerHandle>>,
         uid: &str,
         desired: Desired,
     ) {
+        if self.needs_no_worker(&desired) {
+            self.finished.lock().insert(uid.to_owned());
+            return;
+        }
+        self.finished.lock().remove(uid);
         let handle = Arc::new(WorkerHandle::new(desired));
         workers.insert(uid.to_owned(), handle.clone());
         let (pods, uid) = (self.clone(), uid.to_owned());
         skiff_kit::spawn(async move {
-            pods.work(&handle).await;
+            let outcome = pods.work(&handle).await;
             handle.confirm_stop();
             handle.powered_off.cancel();
-            let WorkerDeps { allocation, containers, volumes, images, .. } = &*pods.deps;
-            allocation.admission.release(&uid);
-            containers.probes.probes.forget(&uid);
-            Box::pin(images.gc.release(&uid)).await;
-            volumes.forget(&uid);
-            pods.finish(&uid);
+            Box::pin(pods.deps.forget(&uid)).await;
+            pods.finish(&uid, outcome);
             if is_static_uid(&uid) {
                 pods.static_pod_ended.notify_one();
             }
-            if volumes.config.pod_dir(&uid).exists() {
+            if pods.deps.volumes.config.pod_dir(&uid).exists() {
                 pods.orphans.notify_one();
             }
         });
     }
 
-    /// Removes a worker that has ended, and starts another if its pod was restored.
-    fn finish(self: &Arc<Self>, uid: &str) {
+    /// Removes a worker that has ended, and starts another if its pod has changed meanwhile.
+    fn finish(self: &Arc<Self>, uid: &str, outcome: Option<Outcome>) {
         let mut workers = self.lock();
-        let restored = workers.remove(uid).and_then(|old| old.desired.borrow().restored.clone());
-        if let Some(pod) = restored {
+        let Some(handle) = workers.remove(uid) else { return };
+        let desired = handle.desired.borrow().clone();
+        if outcome == Some(Outcome::Finished) {
+            self.start(&mut workers, uid, desired);
+        } else if let Some(pod) = desired.restored {
             self.start(&mut workers, uid, Desired::new(pod));
         }
     }
 
-    /// Until the pod is gone. A worker that panics is followed by another one after a pause: all that it
-    /// remembered can be lost.
-    async fn work(&self, handle: &Arc<WorkerHandle>) {
+    /// Returns `None` if the kubelet stops. A worker that panics is followed by another one after a
+    /// pause: all that it remembered can be lost.
+    async fn work(&self, handle: &Arc<WorkerHandle>) -> Option<Outcome> {
         let mut pauses = Pauses::default();
         let object = pod_ref(&handle.desired.borrow().pod).to_string();
         loop {
             let begun = Instant::now();
             let worker = async {
                 tokio::select! {
-                    () = Worker::new(self.deps.clone(), handle.clone()).run(&self.powers_off) => {}
-                    () = self.shutdown.cancelled() => {}
+                    outcome = Worker::new(self.deps.clone(), handle.clone()).run(&self.powers_off) => Some(outcome),
+                    () = self.shutdown.cancelled() => None,
                 }
             };
-            let Err(panicked) = edge::caught("kubelet", &object, worker).await else { return };
+            let panicked = match edge::caught("kubelet", &object, worker).await {
+                Ok(outcome) => return outcome,
+                Err(panicked) => panicked,
+            };
             let (pod, was_ending) = {
                 let desired = handle.desired.borrow();
                 (desired.pod.clone(), desired.is_deleted())
@@ -190,7 +225,7 @@ impl Workers {
             tokio::select! {
                 () = tokio::time::sleep(pauses.after(begun.elapsed())) => {}
                 _ = updates.wait_for(|desired| desired.is_deleted() && !was_ending) => {}
-                () = self.shutdown.cancelled() => return,
+                () = self.shutdown.cancelled() => return None,
             }
         }
     }

@@ -13,7 +13,7 @@ use skiff_proto::resource::RUNTIME_CLASSES;
 use super::error::SyncError;
 use super::mounts::SANDBOX_FILES;
 use super::pod_dir::{NETWORK_FILE, POD_FILE, network_key_of};
-use super::{Observed, pod_dir};
+use super::{Observed, PodLogs, pod_dir};
 use crate::config::Config;
 use crate::config::problems::DNS_UNAVAILABLE;
 use crate::host::capacity::NodeSize;
@@ -40,6 +40,7 @@ pub struct SandboxDeps {
     pub config: Arc<Config>,
     pub recorder: Recorder,
     pub cgroups: Cgroups,
+    pub logs: Arc<PodLogs>,
     pub starts: Arc<StartLimit>,
     pub allocatable: NodeSize,
 }
@@ -120,7 +121,7 @@ impl Sandbox {
             (&self.pod_ref, pod_cgroup(&self.deps.config, pod));
         let record = serde_json::json!({"namespace": namespace, "name": name, "cgroup": cgroup});
         // A static or restored pod has the UID of its deleted predecessor.
-        Box::pin(super::DeletedLogs::of(&self.deps.config, &self.pod_ref.uid).remove()).await;
+        Box::pin(self.deps.logs.remove_previous(&self.pod_ref.uid)).await;
         pod_dir::write(&self.dir(), POD_FILE, &record.to_string()).await
     }
 
@@ -298,7 +299,7 @@ impl Sandbox {
         self.deps.network.tear_down(&self.pod_ref, &key).await.map_err(SyncError::NetworkRemoval)
     }
 
-    /// Removes the pod's cgroup and all its files.
+    /// Removes the pod's cgroup and all its files except its logs.
     pub async fn remove_files(&self, pod: &Pod) -> Result<(), SyncError> {
         let SandboxDeps { runtime, cgroups, config, .. } = &*self.deps;
         let removed =

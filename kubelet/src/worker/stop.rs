@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::containers::Containers;
 use super::error::SyncError;
-use super::{Observed, pod_dir};
+use super::{Observed, pod_logs};
 use crate::host::edge;
 use crate::pod::history::Exit;
 use crate::pod::plan::{Kill, role};
@@ -159,7 +159,7 @@ impl Containers {
     pub async fn remove_logs(&self, pod: &PodRef) {
         let dir = self.deps.config.pod_log_dir(pod);
         let removed =
-            edge::blocking("kubelet-logs", pod.to_string(), move || pod_dir::remove_logs(&dir));
+            edge::blocking("kubelet-logs", pod.to_string(), move || pod_logs::remove_dirs(&[dir]));
         if let Err(why) = removed.await.flatten() {
             tracing::warn!(%pod, "failed to remove the pod's logs: {why}");
         }

@@ -1,6 +1,7 @@
 //! Evicts a pod that exceeds its own limits for ephemeral storage.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -21,8 +22,7 @@ const FIRST_CHECK: Duration = Duration::from_secs(10);
 /// In a pod's directory. `containers` has the termination messages.
 const MOUNTED_FILES: [&str; 5] = ["etc-hosts", "hosts", "hostname", "resolv.conf", "containers"];
 
-/// Never returns.
-pub async fn enforce(worker: &Worker) {
+pub async fn enforce(worker: &Worker) -> Infallible {
     // The limits cannot change.
     let pod = worker.handle.desired.borrow().pod.clone();
     let limits = Limits::of(&pod);

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::allocation::{Allocation, AllocationDeps};
 use super::containers::{ContainerDeps, Containers};
 use super::error::SyncError;
+use super::exit_record::ExitRecord;
 use super::handle::{Desired, WorkerHandle};
 use super::sandbox::{Sandbox, SandboxDeps};
 use super::status_writer::Writer;
@@ -61,16 +62,34 @@ pub struct State {
     failed: Option<Waiting>,
     /// The pod is deleted, and nothing of it runs.
     pub terminated: bool,
+    pub has_exit_record: bool,
+    /// The pod has finished, and holds only its logs and its exit record.
+    pub released: bool,
     /// The time since the pod's start, for `activeDeadlineSeconds`.
     active: Option<Stopwatch>,
     protected_images: Vec<String>,
     metrics: PodMetrics,
 }
 
+/// Why a worker has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Deleted,
+    /// The pod is released, and the API has its final status.
+    Finished,
+}
+
 impl Worker {
     pub fn new(deps: Arc<WorkerDeps>, handle: Arc<WorkerHandle>) -> Self {
         let pod = handle.desired.borrow().pod.clone();
         let sandbox = Arc::new(Sandbox::new(deps.sandbox.clone(), &pod));
+        let status = Writer::start(deps.api.clone(), handle.in_api.subscribe());
+        let record = ExitRecord::read(&deps.sandbox.config, &pod.metadata.uid);
+        let state = State { has_exit_record: record.is_some(), ..State::default() };
+        // The status did not reach the API, or a restore has undone it.
+        if let Some(record) = record.filter(|_| !plan::is_terminal(&pod)) {
+            status.write(record.status);
+        }
         Self {
             pod_ref: pod_ref(&pod),
             allocation: Allocation::new(deps.allocation.clone(), &pod),
@@ -81,8 +100,8 @@ impl Worker {
                 sandbox.clone(),
             ),
             volumes: Volumes::new(deps.volumes.clone(), &pod, handle.wake.clone()),
-            status: Writer::start(deps.api.clone(), handle.in_api.subscribe()),
-            state: Mutex::default(),
+            status,
+            state: Mutex::new(state),
             sandbox,
             deps,
             handle,
@@ -102,13 +121,13 @@ impl Worker {
         self.state().failed.is_some() || self.is_finished()
     }
 
-    /// Returns when the pod is gone. Dropping the future leaves the containers running.
-    pub async fn run(self, powers_off: &CancellationToken) {
+    /// Returns when the pod is gone or has finished. Dropping the future leaves the containers running.
+    pub async fn run(self, powers_off: &CancellationToken) -> Outcome {
         tokio::select! {
             biased;
             () = powers_off.cancelled() => {}
-            () = self.sync_until_gone() => return,
-            () = storage_limits::enforce(&self) => return,
+            outcome = self.sync_until_done() => return outcome,
+            never = storage_limits::enforce(&self) => match never {},
         }
         if let Err(error) = Box::pin(self.stop_containers()).await {
             tracing::warn!(pod = %self.pod_ref, "cannot stop the pod before the power-off: {error}");
@@ -123,7 +142,7 @@ impl Worker {
         self.containers.stop_all(&pod, &observed, termination::pod_grace(&pod)).await
     }
 
-    async fn sync_until_gone(&self) {
+    async fn sync_until_done(&self) -> Outcome {
         let mut updates = self.handle.desired.subscribe();
         let (mut backoff, mut clock_steps) =
             (Backoff::new(FIRST_RETRY, LAST_RETRY), Steps::subscribe());
@@ -135,7 +154,15 @@ impl Worker {
         loop {
             let desired = updates.borrow_and_update().clone();
             if desired.is_deleted() {
-                return Box::pin(self.delete(updates)).await;
+                Box::pin(self.delete(updates)).await;
+                return Outcome::Deleted;
+            }
+            if self.state().released {
+                if Box::pin(self.handle.unless_deleted(self.final_status_stored())).await.is_some()
+                {
+                    return Outcome::Finished;
+                }
+                continue;
             }
             // Boxed, so that an idle pod does not keep the memory of a sync.
             let wait = match Box::pin(self.sync(&desired.pod, &updates)).await {
@@ -158,6 +185,12 @@ impl Worker {
         }
     }
 
+    async fn final_status_stored(&self) {
+        self.status.flush().await;
+        // The sender lives as long as the handle.
+        let _ = self.handle.in_api.subscribe().wait_for(|pod| plan::is_terminal(pod)).await;
+    }
+
     /// Returns the time of the next sync, unless something changes first.
     async fn sync(
         &self,
@@ -172,8 +205,10 @@ impl Worker {
                 return Ok(Some(SystemTime::now()));
             }
             let observed = self.containers.observe(desired).await?;
-            if let Some(Step::Sleep(time)) = self.run_plan(desired, &observed).await? {
-                return Ok(time);
+            match self.run_plan(desired, &observed).await? {
+                Some(Step::Sleep(time)) => return Ok(time),
+                Some(Step::Release) => return Ok(Some(SystemTime::now())),
+                _ => {}
             }
         }
         tracing::error!(pod = %self.pod_ref.name, "pod sync did not converge; retrying later");
@@ -230,6 +265,7 @@ impl Worker {
             },
             desired,
             finished: self.is_finished(),
+            has_exit_record: state.has_exit_record,
             admission: allocation.admission,
             stop: self.handle.stop_request(),
             resize: &allocation.resize,
@@ -286,7 +322,7 @@ impl Worker {
             Step::FlushStatus => {
                 self.handle.unless_removed(self.status.flush()).await.unwrap_or(())
             }
-            Step::RemoveLogs => self.containers.remove_logs(&self.pod_ref).await,
+            Step::Release => Box::pin(self.release_finished(pod, observed)).await?,
             Step::Run(actions) => {
                 let result = self.run_actions(pod, observed, actions).await;
                 if let Err(SyncError::Volume(error)) = &result

@@ -50,7 +50,7 @@ pub struct VolumeDeps {
 }
 
 impl VolumeDeps {
-    /// Drops what is held for a pod whose worker has ended.
+    /// Drops what is held for a pod that has ended.
     pub(super) fn forget(&self, uid: &str) {
         self.objects.forget(uid);
         self.tokens.forget(uid);
@@ -267,7 +267,12 @@ impl Volumes {
         Ok(found)
     }
 
-    /// Unmounts the volumes of a finished pod, so that other pods can use them.
+    /// Wakes the worker when a CSI driver registers, so that it retries a failed unmount.
+    pub fn wake_on_driver_change(&self) {
+        self.deps.csi_drivers.wait(&self.wake);
+    }
+
+    /// Unmounts the volumes of a finished pod that keeps its containers.
     pub async fn release(&self) {
         let dir = self.deps.config.pod_dir(&self.pod_ref.uid);
         pod_dir::release_images(&*self.deps.runtime, &dir, &self.pod_ref.uid).await;
@@ -290,7 +295,7 @@ impl Volumes {
             return Ok(());
         }
         pod_dir::release_images(&*self.deps.runtime, &dir, &self.pod_ref.uid).await;
-        self.deps.csi_drivers.wait(&self.wake);
+        self.wake_on_driver_change();
         let unmount = move || match volume::tear_down(&dir) {
             Err(why) if has_mounts(&dir) => Err(why),
             _ => Ok(()),

@@ -3,6 +3,7 @@
 
 mod eviction;
 mod files;
+mod finished;
 mod lifecycle;
 mod node;
 mod volumes;

@@ -30,6 +30,7 @@ fn check(change: impl FnOnce(&mut Input<'static>), expected: &[Step]) {
         },
         desired: pod,
         finished: false,
+        has_exit_record: false,
         admission: AdmissionStage::Done,
         stop: None,
         resize: leak(Resize::default()),
@@ -69,7 +70,7 @@ fn nothing_precedes_admission() {
             finish(i);
             i.admission = AdmissionStage::New
         },
-        &IDLE,
+        &[ReportStatus, Release],
     );
 }
 
@@ -78,24 +79,41 @@ fn an_evicted_pod_fails_stops_and_frees_its_disk() {
     let evicted = stop(StopReason::Evicted("full".into()));
     check(|i| i.stop = evicted, &[Fail(Waiting::new(EVICTED, "full"))]);
     let kill = Run(vec![Action::KillPod { why: KillPod::Finished }]);
-    check(
-        |i| (i.stop, i.runtime.ended) = (evicted, true),
-        &[ReleaseImages, WatchReferences, ReportStatus, kill],
-    );
-    let remove = Run(vec![Action::RemoveSandbox { id: "s0".into() }]);
+    check(|i| (i.stop, i.runtime.ended) = (evicted, true), &[ReleaseImages, ReportStatus, kill]);
     check(
         |i| {
             finish(i);
             (i.stop, i.volumes) = (evicted, VolumeStage::Stale)
         },
-        &[WatchReferences, ReportStatus, ReleaseVolumes, RemoveLogs, remove],
+        &[ReportStatus, Release],
     );
+}
+
+#[test]
+fn a_finished_pod_is_released_once_its_sandbox_has_stopped() {
+    check(finish, &[ReportStatus, Release]);
     check(
         |i| {
             finish(i);
-            (i.stop, i.runtime.sandboxes) = (evicted, &[])
+            i.runtime.sandboxes = leak([sandbox(0, Phase::Running)])
         },
-        &[WatchReferences, ReportStatus, RemoveLogs, ConfirmStop, Sleep(None)],
+        &[ReportStatus, Run(vec![Action::KillPod { why: KillPod::Finished }])],
+    );
+    // Some of its containers may be gone, so the status is not computed again.
+    check(|i| i.has_exit_record = true, &[Release]);
+}
+
+#[test]
+fn a_finished_static_pod_releases_only_its_volumes() {
+    let mut pod = pod(json!({"containers": [{"name": "a", "image": "i"}]}));
+    pod.metadata.uid = "0".repeat(crate::pod::source::UID_LENGTH);
+    pod.metadata.annotations.insert(crate::pod::source::SOURCE.into(), "file".into());
+    check(
+        |i| {
+            finish(i);
+            (i.runtime.pod, i.volumes) = (leak(pod), VolumeStage::Current)
+        },
+        &[ReportStatus, ReleaseVolumes, Sleep(None)],
     );
 }
 
@@ -106,7 +124,7 @@ fn a_shutdown_keeps_the_logs_and_waits_for_the_api() {
             finish(i);
             i.stop = stop(StopReason::NodeShutdown)
         },
-        &[WatchReferences, ReportStatus, FlushStatus, ConfirmStop, Sleep(None)],
+        &[ReportStatus, FlushStatus, ConfirmStop, Sleep(None)],
     );
 }
 
@@ -151,7 +169,7 @@ fn images_and_volumes_follow_the_pod() {
             finish(i);
             i.volume_refresh = renewal
         },
-        &IDLE,
+        &[ReportStatus, Release],
     );
 }
 
