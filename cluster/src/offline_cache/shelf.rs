@@ -14,6 +14,7 @@ use skiff_apiserver::storage::encryption::key_id;
 use skiff_client::{List, WatchEvent};
 use skiff_host::file::{self, Survives};
 use skiff_proto::model::{Node, PersistentVolumeClaim, Pod, WIREGUARD_KEY};
+use skiff_proto::static_pod::mirrored_uid;
 use skiff_proto::storage::claim_name;
 use skiff_proto::{Model, Object, ObjectKey, Resource, Status, resource};
 use tokio::sync::Notify;
@@ -40,8 +41,8 @@ pub struct Shelf {
     answered: AtomicBool,
     collections: Mutex<HashMap<String, Collection>>,
     changed: Notify,
-    /// Two pods may read the same object at the same time.
-    writing: Mutex<()>,
+    /// Two pods may read the same object at the same time. They wait here without a thread.
+    writing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// As the servers have it. Whoever follows it has the same objects in memory.
@@ -50,6 +51,7 @@ struct Collection {
     /// Empty until the collection has been listed.
     version: String,
     objects: BTreeMap<ObjectKey, Arc<Object>>,
+    has_pods: bool,
     rest: Duration,
     /// When it is to be written.
     due: Option<Instant>,
@@ -73,7 +75,7 @@ impl Shelf {
             answered: AtomicBool::new(false),
             collections: Mutex::default(),
             changed: Notify::new(),
-            writing: Mutex::default(),
+            writing: Arc::default(),
         }
     }
 
@@ -127,8 +129,13 @@ impl Shelf {
     pub async fn put(self: &Arc<Self>, name: &str, text: &[u8]) {
         if self.read(name).is_none_or(|known| known != text) {
             let (shelf, name, text) = (self.clone(), name.to_owned(), text.to_vec());
+            let writing = self.writing.clone().lock_owned().await;
+            let write = move || {
+                shelf.write_now(&name, text);
+                drop(writing);
+            };
             // It fails only while the runtime shuts down.
-            let _ = tokio::task::spawn_blocking(move || shelf.write_now(&name, text)).await;
+            let _ = tokio::task::spawn_blocking(write).await;
         }
     }
 
@@ -150,7 +157,6 @@ impl Shelf {
     }
 
     fn write_now(&self, name: &str, text: Vec<u8>) {
-        let _writing = self.writing.lock();
         let content = self.cipher.encode(name, text);
         if let Err(error) = content.and_then(|content| write(&self.dir.join(name), &content)) {
             tracing::debug!(name, %error, "cannot write the offline cache");
@@ -237,8 +243,9 @@ impl Shelf {
 impl Follower {
     pub fn listed(&self, resource: &Resource, list: &List) {
         self.change(|collection| {
-            collection.objects =
-                list.items.iter().map(|object| (object.key(), object.clone())).collect();
+            collection.has_pods = *resource == resource::PODS;
+            let kept = list.items.iter().filter(|object| collection.keeps(object));
+            collection.objects = kept.map(|object| (object.key(), object.clone())).collect();
             collection.rest = if *resource == resource::NODES {
                 REST_OF_NODES
             } else if names::is_own_pods(&self.name) {
@@ -274,6 +281,17 @@ impl Drop for Follower {
 }
 
 impl Collection {
+    /// A finished pod does not start after a reboot, and a node may have thousands. Watchers get
+    /// them when they list again on their first connection to a server.
+    fn keeps(&self, object: &Object) -> bool {
+        let is_finished = |pod: Pod| {
+            matches!(&*pod.status.phase, "Succeeded" | "Failed") && mirrored_uid(&pod).is_none()
+        };
+        let may_be_finished = self.has_pods
+            && (object.contains_text("\"Succeeded\"") || object.contains_text("\"Failed\""));
+        !(may_be_finished && object.parse().is_ok_and(is_finished))
+    }
+
     fn apply(&mut self, event: &WatchEvent) {
         if self.version.is_empty() {
             return;
@@ -282,15 +300,20 @@ impl Collection {
             WatchEvent::Bookmark { resource_version, .. } => {
                 return resource_version.clone_into(&mut self.version);
             }
-            WatchEvent::Added(object) | WatchEvent::Modified(object) => {
+            WatchEvent::Added(object) | WatchEvent::Modified(object) if self.keeps(object) => {
                 object.resource_version().clone_into(&mut self.version);
                 (self.objects.insert(object.key(), object.clone()), Some(object))
             }
-            WatchEvent::Deleted(object) => {
+            WatchEvent::Added(object)
+            | WatchEvent::Modified(object)
+            | WatchEvent::Deleted(object) => {
                 object.resource_version().clone_into(&mut self.version);
                 (self.objects.remove(&object.key()), None)
             }
         };
+        if old.is_none() && new.is_none() {
+            return;
+        }
         // After a crash, old keys would disconnect a peer, or admit a deleted node.
         if self.rest == REST_OF_NODES
             && old.as_ref().and_then(wireguard_key) != new.and_then(wireguard_key)
@@ -349,6 +372,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_finished_pod_is_dropped_and_causes_no_further_write() {
+        let pod = |phase: &str| {
+            let metadata = json!({"name": "p", "resourceVersion": "2", "labels": {"a": "Failed"}});
+            let pod = json!({"metadata": metadata, "status": {"phase": phase}});
+            object(pod.to_string().as_bytes()).expect("a pod")
+        };
+        let mut pods = Collection { version: "1".into(), has_pods: true, ..Collection::default() };
+        let mut apply = |event: WatchEvent| {
+            pods.apply(&event);
+            (pods.objects.len(), pods.due.take().is_some())
+        };
+        assert_eq!(apply(WatchEvent::Added(pod("Running"))), (1, true));
+        assert_eq!(apply(WatchEvent::Modified(pod("Succeeded"))), (0, true));
+        assert_eq!(apply(WatchEvent::Modified(pod("Succeeded"))), (0, false));
+        assert_eq!(apply(WatchEvent::Deleted(pod("Succeeded"))), (0, false));
+    }
 
     #[test]
     fn nodes_are_written_early_only_when_a_wireguard_key_changes() {
