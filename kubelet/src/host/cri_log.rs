@@ -7,8 +7,9 @@
 //!
 //! `0.log` is written; `0.log.1` is what it was before, and so on. Blocking.
 
+use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom, Take};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -25,11 +26,15 @@ pub struct Selection {
     pub since: Option<Timestamp>,
     pub timestamps: bool,
     pub limit_bytes: Option<u64>,
+    /// Without this, the log ends where it ended when it was opened.
+    pub follow: bool,
 }
 
 pub struct Reader {
     path: PathBuf,
-    file: Option<File>,
+    /// The files that are left to read, oldest first. They stay readable after a rotation.
+    files: VecDeque<Take<File>>,
+    follow: bool,
     /// Bytes after the last complete line.
     rest: Vec<u8>,
     /// The last line shown was a partial one: its continuation gets no second time stamp.
@@ -57,21 +62,30 @@ pub fn files(path: &Path) -> Vec<PathBuf> {
 impl Reader {
     /// A log that does not exist yet is an empty one.
     pub fn open(path: &Path, selection: &Selection) -> io::Result<Self> {
-        let mut reader = Self {
+        let mut found_lines = 0;
+        let mut files = VecDeque::new();
+        for (mut file, size) in open_rotations(path)? {
+            let (found, start) = match selection.tail_lines {
+                Some(lines) => last_lines(&mut file, size, lines - found_lines)?,
+                None => (0, 0),
+            };
+            file.seek(SeekFrom::Start(start))?;
+            files.push_front(file.take(if selection.follow { u64::MAX } else { size - start }));
+            found_lines += found;
+            if selection.tail_lines == Some(found_lines) {
+                break;
+            }
+        }
+        Ok(Self {
             path: path.to_path_buf(),
-            file: None,
+            files,
+            follow: selection.follow,
             rest: Vec::new(),
             within_line: false,
             since: selection.since,
             timestamps: selection.timestamps,
             left_bytes: selection.limit_bytes,
-        };
-        let files = files(path);
-        match selection.tail_lines {
-            None => reader.file = files.last().map(File::open).transpose()?,
-            Some(lines) => reader.file = tail(&files, lines)?,
-        }
-        Ok(reader)
+        })
     }
 
     /// Nothing more is wanted.
@@ -85,16 +99,11 @@ impl Reader {
             if self.is_done() {
                 return Ok(None);
             }
-            if self.file.is_none() {
-                self.file = match File::open(&self.path) {
-                    Ok(file) => Some(file),
-                    Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(None),
-                    Err(why) => return Err(why),
-                };
-            }
-            let Some(file) = &mut self.file else { return Ok(None) };
             let mut buffer = vec![0; CHUNK_BYTES];
-            let count = file.read(&mut buffer)?;
+            let count = match self.files.front_mut() {
+                Some(file) => file.read(&mut buffer)?,
+                None => 0,
+            };
             if count == 0 {
                 if !self.switch()? {
                     return Ok(None);
@@ -109,28 +118,40 @@ impl Reader {
         }
     }
 
-    /// At the end of a file that was rotated away goes on with the one after it.
+    /// Moves on at the end of a file. Returns false at the end of the log.
     fn switch(&mut self) -> io::Result<bool> {
-        let Some(file) = &mut self.file else { return Ok(false) };
-        let own = file.metadata()?.ino();
-        let place = (0..MAX_ROTATIONS)
-            .find(|n| std::fs::metadata(numbered(&self.path, *n)).is_ok_and(|m| m.ino() == own));
-        let next = match place {
-            Some(0) => return Ok(false),
-            // The logger wrote more between the last read and the rotation.
-            _ if file.stream_position()? < file.metadata()?.len() => return Ok(true),
-            Some(number) => numbered(&self.path, number - 1),
-            None => files(&self.path).pop().unwrap_or_else(|| self.path.clone()),
-        };
-        match File::open(&next) {
-            Ok(file) => {
-                self.file = Some(file);
-                Ok(true)
+        if self.files.len() <= 1 {
+            if !self.follow {
+                return Ok(false);
             }
-            // Between the rename and the new file.
-            Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(why) => Err(why),
+            let mut place = None;
+            if let Some(file) = self.files.front_mut().map(Take::get_mut) {
+                let own = file.metadata()?.ino();
+                let is_own = |n: &usize| {
+                    std::fs::metadata(numbered(&self.path, *n)).is_ok_and(|m| m.ino() == own)
+                };
+                place = (0..MAX_ROTATIONS).find(is_own);
+                // The logger wrote more between the last read and the rotation.
+                if place != Some(0) && file.stream_position()? < file.metadata()?.len() {
+                    return Ok(true);
+                }
+            }
+            let next = match place {
+                Some(0) => return Ok(false),
+                Some(number) => numbered(&self.path, number - 1),
+                None => files(&self.path).pop().unwrap_or_else(|| self.path.clone()),
+            };
+            // The file is missing between the rename and its creation.
+            let Some(next) = open_if_exists(&next)? else { return Ok(false) };
+            self.files.push_back(next.take(u64::MAX));
+            if self.files.len() == 1 {
+                return Ok(true);
+            }
         }
+        self.files.pop_front();
+        // A line that a full disk has torn does not continue in the next file.
+        self.rest.clear();
+        Ok(true)
     }
 
     fn render(&mut self) -> Vec<u8> {
@@ -175,27 +196,32 @@ impl Reader {
     }
 }
 
-/// Opens the file in which the last `lines` lines begin, at their beginning. `files`: newest first.
-fn tail(files: &[PathBuf], lines: u64) -> io::Result<Option<File>> {
-    let mut wanted = lines;
-    for (place, path) in files.iter().enumerate() {
-        let mut file = File::open(path)?;
-        let (found, offset) = last_lines(&mut file, wanted)?;
-        if found >= wanted || place + 1 == files.len() {
-            file.seek(SeekFrom::Start(offset))?;
-            return Ok(Some(file));
-        }
-        wanted -= found;
+fn open_if_exists(path: &Path) -> io::Result<Option<File>> {
+    match File::open(path) {
+        Ok(file) => Ok(Some(file)),
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(why) => Err(why),
     }
-    Ok(None)
 }
 
-/// How many of the wanted lines this file has, and where the first of them begins.
-fn last_lines(file: &mut File, wanted: u64) -> io::Result<(u64, u64)> {
-    let size = file.metadata()?.len();
-    if wanted == 0 {
-        return Ok((0, size));
+/// Opens the log's files, newest first, and returns each with its size.
+fn open_rotations(path: &Path) -> io::Result<Vec<(File, u64)>> {
+    let mut inodes = Vec::new();
+    let mut files = Vec::new();
+    for number in 0..MAX_ROTATIONS {
+        let Some(file) = open_if_exists(&numbered(path, number))? else { continue };
+        let metadata = file.metadata()?;
+        // A rotation meanwhile gives each file the next number, so one can appear twice.
+        if !inodes.contains(&metadata.ino()) {
+            inodes.push(metadata.ino());
+            files.push((file, metadata.len()));
+        }
     }
+    Ok(files)
+}
+
+/// How many of the wanted lines the first `size` bytes have, and where the first of them begins.
+fn last_lines(file: &mut File, size: u64, wanted: u64) -> io::Result<(u64, u64)> {
     let (mut position, mut ends) = (size, 0);
     let mut buffer = vec![0; CHUNK_BYTES];
     while position > 0 {
@@ -237,6 +263,62 @@ mod tests {
 
     fn read(path: &Path, selection: Selection) -> String {
         all(&mut Reader::open(path, &selection).expect("opens"))
+    }
+
+    fn follow(path: &Path, tail_lines: Option<u64>) -> Reader {
+        let selection = Selection { tail_lines, follow: true, ..Default::default() };
+        Reader::open(path, &selection).expect("opens")
+    }
+
+    fn append(path: &Path, text: &str) {
+        let mut file = File::options().create(true).append(true).open(path).expect("opens");
+        file.write_all(text.as_bytes()).expect("writes");
+    }
+
+    #[test]
+    fn without_follow_the_log_ends_where_it_ended_at_the_request() {
+        for (tail_lines, expected) in [
+            (Some(0), ""),
+            (Some(1), "line 2\n"),
+            (Some(2), "line 1\nline 2\n"),
+            (None, "line 0\nline 1\nline 2\n"),
+        ] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let path = dir.path().join("0.log");
+            let unfinished = lines(3, 4);
+            let (written, rest) = unfinished.split_at(10);
+            append(&numbered(&path, 1), &lines(0, 2));
+            append(&path, &(lines(2, 3) + written));
+            let selection = Selection { tail_lines, ..Default::default() };
+            let mut reader = Reader::open(&path, &selection).expect("opens");
+            append(&path, &format!("{rest}{}", lines(4, 6)));
+            fs::rename(&path, numbered(&path, 1)).expect("rotates");
+            append(&path, &lines(6, 8));
+            assert_eq!(all(&mut reader), expected, "{tail_lines:?}");
+        }
+    }
+
+    #[test]
+    fn following_with_an_empty_tail_starts_at_the_beginning_of_a_line() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("0.log");
+        let mut from_the_start = follow(&path, None);
+        let text = lines(0, 2);
+        let (written, rest) = text.split_at(text.len() - 3);
+        append(&path, written);
+        let mut from_the_end = follow(&path, Some(0));
+        append(&path, rest);
+        assert_eq!(all(&mut from_the_end), "line 1\n");
+        assert_eq!(all(&mut from_the_start), "line 0\nline 1\n");
+    }
+
+    #[test]
+    fn a_torn_line_at_the_end_of_a_file_does_not_spoil_the_next() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("0.log");
+        append(&numbered(&path, 1), &(lines(0, 1) + "2024-05-01T10:00:01Z stdout F to"));
+        append(&path, &lines(2, 3));
+        assert_eq!(read(&path, Selection::default()), "line 0\nline 2\n");
     }
 
     #[test]
@@ -287,7 +369,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("0.log");
         fs::write(&path, "").expect("writes");
-        let mut reader = Reader::open(&path, &Selection::default()).expect("opens");
+        let mut reader = follow(&path, None);
         fs::write(&path, lines(0, 1)).expect("writes");
         fs::remove_file(&path).expect("removes");
         fs::write(numbered(&path, 1), lines(1, 2)).expect("writes");
@@ -302,7 +384,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("0.log");
         fs::write(&path, lines(0, 1)).expect("writes");
-        let mut reader = Reader::open(&path, &Selection::default()).expect("opens");
+        let mut reader = follow(&path, None);
         assert_eq!(all(&mut reader), "line 0\n");
         let mut old = fs::OpenOptions::new().append(true).open(&path).expect("opens");
         old.write_all(lines(1, 2).as_bytes()).expect("writes");

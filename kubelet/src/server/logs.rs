@@ -67,6 +67,7 @@ fn selection(options: &LogOptions) -> Result<Selection, Status> {
         since,
         timestamps: options.timestamps,
         limit_bytes: count(options.limit_bytes),
+        follow: options.follow,
     })
 }
 
