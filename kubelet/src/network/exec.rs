@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use serde::Deserialize;
 use serde_json::Value;
 use skiff_kit::panics::{self, Panicked};
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 use super::Answer;
 use super::plan::Call;
@@ -108,21 +110,36 @@ async fn answer_here(answer: Answer, call: &Call) -> Result<Option<Value>, Plugi
     }
 }
 
+/// When dropped before the plugin has finished, also kills what it started, such as its IPAM plugin.
+struct ProcessGroup(Child);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // The child has an ID until it is reaped, so no other group can have that ID.
+        if let Some(id) = self.0.id() {
+            let _ = killpg(Pid::from_raw(id.cast_signed()), Signal::SIGKILL);
+        }
+    }
+}
+
 async fn talk(
     program: &Path,
     dirs: &[PathBuf],
     call: &Call,
 ) -> Result<Option<Value>, PluginFailure> {
     let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-    let mut child = Command::new(program)
+    let child = Command::new(program)
         .envs(call.environment.iter().map(|(name, value)| (*name, value)))
         .env("CNI_PATH", dirs.join(":"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
+        .process_group(0)
         .kill_on_drop(true)
         .spawn()
         .map_err(|why| PluginFailure::Start { program: program.display().to_string(), why })?;
+    let mut group = ProcessGroup(child);
+    let child = &mut group.0;
     let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(mut stdin), Some(stdout), Some(stderr)) = (stdin, stdout, stderr) else {
         return Err(io::Error::other("it has no standard input and output").into());
@@ -204,6 +221,31 @@ mod tests {
         assert!(why.ends_with("its result has more than 1048576 bytes"), "{why}");
         let why = run(&dirs, &call("angry")).await.expect_err("failed").to_string();
         assert!(why.len() < ERROR_MAX_BYTES + 100 && why.contains("xxx"), "{}", why.len());
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_call_kills_the_child_that_holds_the_plugins_output() {
+        use tokio::io::AsyncReadExt;
+
+        let dir = tempfile::tempdir().expect("a directory");
+        let fifo = dir.path().join("fifo");
+        nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).expect("a FIFO");
+        // The shell reads the input as a script: a JSON string with a command substitution.
+        let script = format!("$(sleep 300 3>{} >&2 &)", fifo.display());
+        let call = Call {
+            kind: "sh".into(),
+            command: "ADD",
+            environment: Vec::new(),
+            input: Value::String(script),
+        };
+        let dirs = ["/bin".into()];
+        // Opening the FIFO returns when the child has opened it too.
+        let mut child = tokio::select! {
+            result = run(&dirs, &call) => panic!("the call ended: {result:?}"),
+            opened = tokio::fs::File::open(&fifo) => opened.expect("opens"),
+        };
+        let end = tokio::time::timeout(TIMEOUT, child.read(&mut [0])).await.map(Result::ok);
+        assert_eq!(end, Ok(Some(0)));
     }
 
     #[tokio::test]
