@@ -531,6 +531,24 @@ fn an_agent_with_a_bad_token_or_a_taken_name_cannot_join() {
     refused(&brief, &format!("token {id} expired"));
 }
 
+#[test]
+fn creating_a_token_deletes_those_that_expired_long_ago() {
+    let cluster = Cluster::start_with("old-tokens", &["--disable-agent"]);
+    let create = |ttl| cluster.skiff(&["token", "create", "--ttl", ttl])[..6].to_owned();
+    let [old, recent, valid, permanent] = ["1h", "1h", "1h", "0"].map(create);
+    for (id, days) in [(&old, 31), (&recent, 29)] {
+        let end = std::time::SystemTime::now() - Duration::from_secs(days * 86_400);
+        let end = skiff_proto::Timestamp::seconds(end);
+        let patch = format!(r#"{{"stringData": {{"expiration": "{end}"}}}}"#);
+        let name = format!("bootstrap-token-{id}");
+        cluster.skiff(&["-n", "kube-system", "patch", "secret", &name, "-p", &patch]);
+    }
+    create("1h");
+    let listed = cluster.skiff(&["token", "list"]);
+    let is_listed = [old, recent, valid, permanent].map(|id| listed.contains(&id));
+    assert_eq!(is_listed, [false, true, true, true], "{listed}");
+}
+
 /// What the copy of an agent's files is still good for: the node's own Node.
 fn a_thief_reads(machines: &Machines) -> Result<(), String> {
     let path = machines.server.path("stolen.yaml").display().to_string();

@@ -1,6 +1,6 @@
 //! `skiff token`: creates, lists and deletes join tokens.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -16,6 +16,9 @@ use skiff_proto::grpc::join::ClusterRequest;
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::model::{EndpointSlice, Secret};
 use skiff_proto::{FieldSelector, Timestamp, resource};
+
+/// How long an expired token stays, so that a machine that still uses it learns that it has expired.
+const EXPIRED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Debug, Args)]
 pub struct TokenArgs {
@@ -120,7 +123,12 @@ impl Create {
         let secret = secret(token, self.role.group(), &self.description, ttl, SystemTime::now());
         let target = Target::all(&resource::SECRETS, NAMESPACE);
         let body = Bytes::from(secret.to_string());
-        api.create(&target, body, &WriteOptions::default()).await.map_err(explain)?;
+        let created = api.create(&target, body, &WriteOptions::default()).await.map_err(explain)?;
+        // This is the server's time. A wrong clock on this machine must not delete valid tokens.
+        if let Some(now) = created.object.index.metadata.creation_timestamp {
+            // The user may not be allowed to list or delete tokens, and the new one works anyway.
+            let _ = delete_long_expired(api, now.system_time()).await;
+        }
         if self.print_join_command {
             let server = address(api, virtual_ip).await?;
             let role = match self.role {
@@ -161,14 +169,34 @@ async fn address(api: &dyn Api, virtual_ip: Option<String>) -> anyhow::Result<St
     })
 }
 
-async fn list(api: &dyn Api) -> anyhow::Result<()> {
+/// Keeps the tokens from piling up if a script creates one for each machine.
+async fn delete_long_expired(api: &dyn Api, now: SystemTime) -> anyhow::Result<()> {
+    for secret in tokens(api).await? {
+        if is_long_expired(&secret, now) {
+            let target = Target::one(&resource::SECRETS, NAMESPACE, &secret.metadata.name);
+            let resource_version = secret.metadata.resource_version;
+            api.delete(&target, &DeleteOptions { resource_version, ..Default::default() }).await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_long_expired(secret: &Secret, now: SystemTime) -> bool {
+    let end = field(secret, "expiration").as_deref().and_then(Timestamp::parse);
+    let age = end.and_then(|end| now.duration_since(end.system_time()).ok());
+    age.is_some_and(|age| age > EXPIRED_RETENTION)
+}
+
+async fn tokens(api: &dyn Api) -> anyhow::Result<Vec<Secret>> {
     let options = ListOptions { fields: FieldSelector::equal("type", TYPE), ..Default::default() };
     let target = Target::all(&resource::SECRETS, NAMESPACE);
     let secrets = api.list(&target, &options).await.map_err(explain)?;
-    let mut rows = Vec::new();
-    for secret in &secrets.items {
-        rows.push(row(&secret.parse()?, SystemTime::now()));
-    }
+    Ok(secrets.items.iter().map(|secret| secret.parse()).collect::<Result<_, _>>()?)
+}
+
+async fn list(api: &dyn Api) -> anyhow::Result<()> {
+    let now = SystemTime::now();
+    let rows: Vec<_> = tokens(api).await?.iter().map(|secret| row(secret, now)).collect();
     if rows.is_empty() {
         tell(format_args!(
             "No tokens found. Create one with `{}`.\n",
@@ -181,13 +209,14 @@ async fn list(api: &dyn Api) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn row(secret: &Secret, now: SystemTime) -> Vec<String> {
+fn field(secret: &Secret, name: &str) -> Option<String> {
     use base64::Engine;
-    let field = |name: &str| {
-        let bytes =
-            base64::engine::general_purpose::STANDARD.decode(secret.data.get(name)?).ok()?;
-        String::from_utf8(bytes).ok()
-    };
+    let bytes = base64::engine::general_purpose::STANDARD.decode(secret.data.get(name)?).ok()?;
+    String::from_utf8(bytes).ok()
+}
+
+fn row(secret: &Secret, now: SystemTime) -> Vec<String> {
+    let field = |name: &str| field(secret, name);
     let expires = field("expiration");
     let left = match expires.as_deref().map(Timestamp::parse) {
         None => "<forever>".to_owned(),
@@ -205,8 +234,6 @@ fn row(secret: &Secret, now: SystemTime) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
