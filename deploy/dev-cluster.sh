@@ -181,6 +181,8 @@ unshare_default_data() {
 start_server() {
     mkdir -p "$state"
     if [ "$legacy" = yes ]; then readlink -f "$bin" >"$state/server.exe"; else rm -f "$state/server.exe"; fi
+    # Emptying the log keeps its creation time, which legacy_created reads.
+    if [ "$(stat -c %s "$state/server.log" 2>/dev/null || echo 0)" -gt $((10 << 20)) ]; then : >"$state/server.log"; fi
     # A developer's disk is often nearly full: that must not keep the demo from running.
     setsid "$bin" server --data-dir="$data" --run-dir="$run" --log-dir=/var/log/pods --write-kubeconfig="$KUBECONFIG" \
         --eviction-hard 'nodefs.available<16Mi' >>"$state/server.log" 2>&1 </dev/null 9<&- &

@@ -268,6 +268,15 @@ pub struct ExecIo {
     pub tty: bool,
     /// For exec: how long the command may run once the runtime has started it.
     pub timeout: Option<Duration>,
+    pub purpose: ExecPurpose,
+}
+
+/// Only the command of a client outlives a restart of skiff or containerd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExecPurpose {
+    Client,
+    Probe,
+    Hook,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -359,7 +368,7 @@ pub trait Runtime: crate::ports::image_store::ImageStore + 'static {
     async fn writable_layer(&self, id: &str) -> Result<DiskUsage, RuntimeError>;
 
     /// Runs a command in a running container and returns its exit code. Dropping the future kills
-    /// the command, and closing its streams does not.
+    /// the command with its children, and closing its streams does not.
     async fn exec(&self, id: &str, command: &[String], io: ExecIo) -> Result<i32, RuntimeError>;
     /// Connects to a running container's streams until it exits or the client detaches.
     async fn attach(&self, id: &str, io: ExecIo) -> Result<(), RuntimeError>;

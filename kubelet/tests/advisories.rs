@@ -98,6 +98,7 @@ async fn an_exec_ends_although_a_child_holds_its_output_open() {
         resize: None,
         tty: false,
         timeout: None,
+        purpose: skiff_kubelet::ports::ExecPurpose::Client,
     };
     let slow = ["sh", "-c", "echo; sleep 0.1; head -c 119999 /dev/zero"].map(str::to_owned);
     let read_late = async {

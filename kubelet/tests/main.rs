@@ -15,6 +15,7 @@ mod pods_worker;
 #[path = "../../lib/kit/tests/support/rerun.rs"]
 mod rerun;
 mod runtime_containers;
+mod runtime_exec_cleanup;
 mod runtime_images;
 mod runtime_layers;
 mod runtime_network;

@@ -108,7 +108,9 @@ pub fn io(tty: bool) -> (ExecIo, mpsc::Receiver<bytes::Bytes>, mpsc::Sender<(u16
     let (stdout, out) = mpsc::channel(16);
     let (stderr, _) = mpsc::channel(16);
     let (sizes, resize) = mpsc::channel(1);
-    (ExecIo { stdin: None, stdout, stderr, resize: Some(resize), tty, timeout: None }, out, sizes)
+    let purpose = skiff_kubelet::ports::ExecPurpose::Client;
+    let resize = Some(resize);
+    (ExecIo { stdin: None, stdout, stderr, resize, tty, timeout: None, purpose }, out, sizes)
 }
 
 pub async fn a_terminal(host: &Host, id: &str) {

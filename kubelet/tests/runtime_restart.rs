@@ -286,6 +286,24 @@ async fn nothing_stays_of_the_umask_with_which_containerd_was_started() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_of_a_running_containerd_is_rotated() {
+    let mut host = Host::start().await;
+    let pid = host.supervisor.take().expect("a supervisor").pid();
+    let log = host.dir.join("c/containerd.log");
+    std::fs::write(&log, "an old line\n".repeat(1 << 20) + "the last line\n").expect("writes");
+    let supervisor = Supervisor::start(Host::supervisor_config(&host.dir)).await.expect("starts");
+    assert_eq!(supervisor.pid(), pid);
+    let rotated = async {
+        while log.metadata().expect("a log").len() > 1 << 20 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), rotated).await.expect("the log is emptied");
+    let old = std::fs::read_to_string(log.with_extension("log.1")).expect("reads");
+    assert!(old.contains("the last line\n") && old.len() < 11 << 20, "{} bytes", old.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_follows_the_default_runtime_and_not_a_pod() {
     let host = Host::start_with(|config| {
         let program = Handler::Program(config.state_dir.with_file_name("own"));

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::http::{self, Get};
 use super::url::Url;
 use crate::pod::env::{MAX_BYTES, expand};
-use crate::ports::{ExecIo, Runtime, RuntimeError};
+use crate::ports::{ExecIo, ExecPurpose, Runtime, RuntimeError};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
@@ -203,6 +203,7 @@ fn expand_command(container: &Container, command: &[String]) -> Option<Vec<Strin
 }
 
 /// Runs a command in the container, and returns its exit code and the start of its output.
+/// A probe has a `timeout`. A hook has none, and its caller cancels it.
 pub async fn exec(
     runtime: &dyn Runtime,
     id: &str,
@@ -211,7 +212,8 @@ pub async fn exec(
 ) -> Result<(i32, String), RuntimeError> {
     let (stdout, mut output) = mpsc::channel(OUTPUT_CHUNKS);
     let stderr = stdout.clone();
-    let io = ExecIo { stdin: None, stdout, stderr, resize: None, tty: false, timeout };
+    let purpose = if timeout.is_some() { ExecPurpose::Probe } else { ExecPurpose::Hook };
+    let io = ExecIo { stdin: None, stdout, stderr, resize: None, tty: false, timeout, purpose };
     let read = async {
         let mut all = Vec::new();
         while let Some(chunk) = output.recv().await {

@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::connection::{Connection, ignore_not_found};
+use super::exec_cleanup::{self, ExecDir};
 use super::record::{Record, nanos};
-use super::task::{KILL_PATIENCE, SIGKILL, make_private_dir};
 use super::{Inner, spec, stdin};
-use crate::ports::{ExecIo, RuntimeError};
+use crate::ports::{ExecIo, ExecPurpose, RuntimeError};
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
 /// As much as a pipe holds.
@@ -52,19 +52,22 @@ impl Inner {
             Inner::failed(format!("read the specification of container {id}"), why)
         })?;
         let process = spec::exec_process(&container_spec, command, io.tty);
-        let exec_id = format!("exec-{}", nanos(std::time::SystemTime::now()));
-        let dir = self
-            .config
-            .state_dir
-            .join("exec")
-            .join(format!("{}-{exec_id}", &id[..id.len().min(12)]));
-        let pipes = Pipes::make(&dir, &io).map_err(|why| {
-            Inner::failed(format!("create the exec pipes in {}", dir.display()), why)
-        })?;
-        let (inner, id) = (self.clone(), id.to_owned());
-        let ended = CancellationToken::new();
-        let command =
-            Command { inner, id, namespace, exec_id, dir, starting: None, ended, over: false };
+        let exec_id = exec_cleanup::exec_id(io.purpose, nanos(std::time::SystemTime::now()));
+        let path = self.exec_dir(id, &exec_id);
+        let pipes_failed =
+            |why| Inner::failed(format!("create the exec pipes in {}", path.display()), why);
+        let dir = ExecDir::create(path.clone()).map_err(pipes_failed)?;
+        let command = Command {
+            inner: self.clone(),
+            id: id.to_owned(),
+            namespace,
+            exec_id,
+            dir: Some(dir),
+            starting: None,
+            ended: CancellationToken::new(),
+            over: false,
+        };
+        let pipes = Pipes::make(&path, &io).map_err(pipes_failed)?;
         let code = command.run(process, pipes, io).await.map_err(|status| failed(&status))?;
         code.ok_or(RuntimeError::TimedOut)
     }
@@ -79,7 +82,6 @@ struct Pipes {
 
 impl Pipes {
     fn make(dir: &Path, io: &ExecIo) -> std::io::Result<Pipes> {
-        make_private_dir(dir)?;
         let mut both_ways = pipe::OpenOptions::new();
         both_ways.read_write(true);
         let make = |name: &str| -> std::io::Result<PathBuf> {
@@ -104,7 +106,8 @@ struct Command {
     id: String,
     namespace: String,
     exec_id: String,
-    dir: PathBuf,
+    /// `None` only during the drop.
+    dir: Option<ExecDir>,
     /// Goes on when the call is dropped: containerd would start the command all the same, and what has
     /// not started yet cannot be killed.
     starting: Option<JoinHandle<Result<(), Status>>>,
@@ -122,8 +125,9 @@ impl Command {
         io: ExecIo,
     ) -> Result<Option<i32>, Status> {
         let connection = self.inner.connection.clone();
+        let dir = self.inner.exec_dir(&self.id, &self.exec_id);
         let path = |used: bool, name: &str| match used {
-            true => self.dir.join(name).display().to_string(),
+            true => dir.join(name).display().to_string(),
             false => String::new(),
         };
         let request = api::ExecProcessRequest {
@@ -176,12 +180,13 @@ impl Command {
                 Err(Status::cancelled("the client disconnected"))
             }
         };
-        // A command that can no longer be watched keeps running, as when containerd restarts.
-        let answer = exit.inspect_err(|_| self.over = true)?.into_inner();
+        // A client's command keeps running if it can no longer be watched, as when containerd restarts.
+        let is_of_client = io.purpose == ExecPurpose::Client;
+        let answer = exit.inspect_err(|_| self.over = is_of_client)?.into_inner();
         // Deleting gives the shim only seconds to copy the remaining output, however slow the
         // client is, so the pipes must have space for it.
         for name in ["stdout", "stderr"] {
-            if let Ok(pipe) = pipe::OpenOptions::new().open_receiver(self.dir.join(name)) {
+            if let Ok(pipe) = pipe::OpenOptions::new().open_receiver(dir.join(name)) {
                 let _ = fcntl(&pipe, FcntlArg::F_SETPIPE_SZ(FINAL_PIPE_BYTES));
             }
         }
@@ -226,13 +231,13 @@ async fn start(inner: Arc<Inner>, request: api::ExecProcessRequest) -> Result<()
 
 impl Drop for Command {
     fn drop(&mut self) {
-        let dir = std::mem::take(&mut self.dir);
-        let clear = move || drop(skiff_host::tree::remove(&dir));
+        let Some(dir) = self.dir.take() else { return };
         if self.over {
             self.ended.cancel();
-            return clear();
+            return dir.remove();
         }
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return clear() };
+        // If skiff is exiting, the directory stays, and the next skiff ends the command.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (inner, id, exec_id) = (self.inner.clone(), self.id.clone(), self.exec_id.clone());
         let (starting, ended) = (self.starting.take(), self.ended.clone());
         runtime.spawn(async move {
@@ -242,22 +247,7 @@ impl Drop for Command {
                 let _ = starting.await;
             }
             ended.cancel();
-            clear();
-            // A command that never started cannot be killed, and its end would never come.
-            let (connection, tasks) = (&inner.connection, inner.connection.tasks());
-            let kill = api::KillRequest {
-                container_id: id.clone(),
-                exec_id: exec_id.clone(),
-                signal: SIGKILL,
-                all: false,
-            };
-            if inner.answered(&id, tasks.kill(connection.request(kill))).await.is_ok() {
-                let wait = api::WaitRequest { container_id: id.clone(), exec_id: exec_id.clone() };
-                let gone = tasks.wait(connection.request(wait));
-                let _ = tokio::time::timeout(KILL_PATIENCE, gone).await;
-            }
-            let delete = api::DeleteProcessRequest { container_id: id.clone(), exec_id };
-            let _ = inner.answered(&id, tasks.delete_process(connection.request(delete))).await;
+            inner.end_exec(&id, &exec_id, dir).await;
         });
     }
 }

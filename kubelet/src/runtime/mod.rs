@@ -25,6 +25,7 @@ mod digest_cache;
 mod embedded;
 mod events;
 mod exec;
+mod exec_cleanup;
 #[cfg(test)]
 mod fuzz;
 pub mod handlers;

@@ -21,6 +21,7 @@ use self::process::Running;
 pub(crate) use self::process::end_process;
 pub use self::reset::{reset, shims};
 use super::program::{self, Identity, SHIM};
+use crate::host::process_log;
 
 /// From the start of the program to its answer; a slow disk takes its time.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,6 +31,8 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 const BACKOFF_LAST: Duration = Duration::from_secs(10);
 /// Who ran that long was well: the next restart is quick again.
 const WELL_AFTER: Duration = Duration::from_secs(60);
+/// With containerd's shim, runc logs each failed exec to a file in the run directory, which is memory.
+const RUNC_LOG_MAX_BYTES: u64 = 256 << 10;
 
 /// Where the private containerd lives.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,7 +111,11 @@ impl Supervisor {
             let config = Arc::new(config);
             let (set_error, error) = watch::channel(None);
             let watching = keep_running(config.clone(), running, set_ready, set_pid, set_error);
-            let watcher = skiff_kit::spawn(watching);
+            let log_config = config.clone();
+            let rotating = process_log::keep_small(move || logs(&log_config));
+            let watcher = skiff_kit::spawn(async {
+                tokio::join!(watching, rotating);
+            });
             Ok(Supervisor { config, ready, pid, error, watcher })
         })
     }
@@ -249,6 +256,8 @@ async fn launch(config: &Config) -> Result<Running, SupervisorError> {
         std::fs::write(&file, text).map_err(|source| io_error("write", &file, source))?;
     }
     let log = config.log();
+    // This frees space if the log has filled the disk.
+    let _ = process_log::rotate(&log, process_log::MAX_BYTES);
     let mut running = process::spawn(&config.binary, &file, &log).map_err(|why| {
         SupervisorError::Start { binary: config.binary.display().to_string(), why: why.to_string() }
     })?;
@@ -318,6 +327,12 @@ async fn keep_running(
         error.send_replace(None);
         ready.send_replace(true);
     }
+}
+
+/// The logs that grow while containerd runs, with their size limits.
+fn logs(config: &Config) -> Vec<(PathBuf, u64)> {
+    let of_runc = bundles(&config.state).map(|dir| (dir.join("log.json"), RUNC_LOG_MAX_BYTES));
+    of_runc.chain([(config.log(), process_log::MAX_BYTES)]).collect()
 }
 
 /// The directories of containerd's tasks.

@@ -1,5 +1,5 @@
 //! After every (re)connection: ends that nobody saw are recorded, and snapshots that a killed skiff made for
-//! containers which never came to be are removed.
+//! containers which never came to be are removed. Interrupted probes and hooks are killed.
 
 use std::collections::HashSet;
 use std::sync::Weak;
@@ -28,6 +28,9 @@ pub(super) async fn run(inner: Weak<Inner>) {
             why = status.message(),
             "failed to remove orphaned snapshots; retrying at the next cleanup"
         );
+    }
+    if let Err(status) = inner.remove_leftover_execs().await {
+        tracing::debug!(why = status.message(), "failed to end interrupted probes and hooks");
     }
 }
 

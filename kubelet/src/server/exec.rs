@@ -18,7 +18,7 @@ use super::Service;
 use super::logs::LogStream;
 use super::port_forward::PortStream;
 use crate::host::edge;
-use crate::ports::{ContainerState, ExecIo, Phase};
+use crate::ports::{ContainerState, ExecIo, ExecPurpose, Phase};
 use crate::stats;
 
 pub type ExecStream = Pin<Box<dyn Stream<Item = Result<ExecOutput, Status>> + Send>>;
@@ -145,6 +145,7 @@ impl Service {
             resize: start.tty.then_some(resizes),
             tty: start.tty,
             timeout: None,
+            purpose: ExecPurpose::Client,
         };
         let reading = skiff_kit::spawn(read_input(input, stdin, resize));
         let (runtime, object) = (self.runtime.clone(), object(&start));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use skiff_kubelet::ports::{
-    ContainerConfig, ContainerState, ExecIo, Image, Phase, PodRef, Resources, Runtime,
+    ContainerConfig, ContainerState, ExecIo, ExecPurpose, Image, Phase, PodRef, Resources, Runtime,
     SandboxConfig, Security,
 };
 use skiff_kubelet::runtime::supervisor;
@@ -171,7 +171,8 @@ impl Host {
             sender.try_send(text.to_owned().into()).expect("room");
             receiver
         });
-        let io = ExecIo { stdin, stdout, stderr, resize: None, tty: false, timeout: None };
+        let purpose = ExecPurpose::Client;
+        let io = ExecIo { stdin, stdout, stderr, resize: None, tty: false, timeout: None, purpose };
         let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
         let gather = async {
             let mut text = Vec::new();

@@ -20,8 +20,6 @@ use crate::runtime::program::{self, Identity};
 const RETRY_FIRST: Duration = Duration::from_millis(2);
 const RETRY_LAST: Duration = Duration::from_millis(50);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A longer log begins anew at the next start.
-const LOG_MAX_BYTES: u64 = 10 << 20;
 const LAST_WORDS_BYTES: u64 = 2048;
 
 pub(super) struct Running {
@@ -92,7 +90,7 @@ pub(super) fn find(pid_file: &Path, config_file: &Path) -> Option<Running> {
 }
 
 pub(super) fn spawn(binary: &Path, config_file: &Path, log: &Path) -> io::Result<Running> {
-    let log = open_log(log)?;
+    let log = OpenOptions::new().create(true).append(true).open(log)?;
     // This differs from the executable of the process if it is a wrapper script.
     let program = program::identity(binary);
     let mut command = Command::new(binary);
@@ -108,14 +106,6 @@ pub(super) fn spawn(binary: &Path, config_file: &Path, log: &Path) -> io::Result
         .process_group(0)
         .spawn()?;
     Ok(Running { program, ..Running::of(child.id(), Some(child))? })
-}
-
-fn open_log(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().create(true).append(true).open(path)?;
-    if file.metadata()?.len() > LOG_MAX_BYTES {
-        file.set_len(0)?;
-    }
-    Ok(file)
 }
 
 /// Whether the socket takes connections before the time is over or the process has ended.

@@ -15,7 +15,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -25,6 +25,7 @@ use anyhow::{Context, anyhow, bail};
 use nix::libc;
 use nix::unistd::geteuid;
 use skiff_kit::accept;
+use skiff_kubelet::host::process_log;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -59,7 +60,10 @@ pub fn spawn(cluster: &mut Cluster, warnings: &mut Vec<Problem>) -> anyhow::Resu
     for mut command in scope.into_iter().chain([Command::new(&program)]) {
         command.args(["cluster", "internal", "supervise", &cluster.name]).current_dir(&cluster.dir);
         command.env("PATH", requirements::search_path());
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?);
+        // Rotation needs a writer that appends.
+        let stderr = File::options().create(true).append(true).open(&log)?;
+        stderr.set_len(0)?;
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         // SAFETY: two system calls without pointers.
         unsafe {
             command.pre_exec(|| {
@@ -97,6 +101,8 @@ pub async fn run() -> anyhow::Result<()> {
     let _ = control::send(io::stdout(), &reply);
     let (fleet, listener) = started?;
     let (cluster, (events, queue)) = (fleet.cluster.clone(), mpsc::channel());
+    let log_dir = dir.clone();
+    skiff_kit::spawn(process_log::keep_small(move || logs(&log_dir)));
     let own_events = events.clone();
     let mut serving = spawn_blocking(move || serve(fleet, &queue, &own_events));
     // Standard input ends with the command that started this process.
@@ -123,6 +129,13 @@ pub async fn run() -> anyhow::Result<()> {
         state::collect_layers(&cluster.dir)?;
     }
     Ok(())
+}
+
+/// The logs of the supervisor and of the nodes, with their size limits.
+fn logs(cluster_dir: &Path) -> Vec<(PathBuf, u64)> {
+    let nodes = fs::read_dir(cluster_dir.join("nodes")).into_iter().flatten().flatten();
+    let dirs = nodes.map(|node| node.path()).chain([cluster_dir.to_owned()]);
+    dirs.map(|dir| (dir.join("log"), process_log::MAX_BYTES)).collect()
 }
 
 fn start(
