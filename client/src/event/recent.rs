@@ -47,7 +47,9 @@ impl<K: Hash + Eq + Clone, V> Recent<K, V> {
         let middle = used.len() / 2;
         let (_, median, _) = used.select_nth_unstable(middle);
         let median = *median;
-        self.entries.retain(|_, (used, _)| *used > median);
+        // `retain` would leave tombstones in the table, which then doubles as it fills up again.
+        let kept: Vec<_> = self.entries.drain().filter(|(_, (used, _))| *used > median).collect();
+        self.entries.extend(kept);
     }
 }
 
@@ -67,5 +69,15 @@ mod tests {
         assert_eq!(kept, [0, 4]);
         recent.put(4, 5);
         assert_eq!(recent.get(&4), Some(&mut 5));
+    }
+
+    #[test]
+    fn a_full_map_does_not_grow() {
+        let capacity = HashMap::<usize, ()>::with_capacity(3000).capacity();
+        let mut recent = Recent::new(capacity);
+        for n in 0..10 * capacity {
+            recent.put(n, ());
+        }
+        assert_eq!(recent.entries.capacity(), capacity);
     }
 }
