@@ -51,6 +51,8 @@ pub async fn blocking<T: Send + 'static>(
     let caught = move || {
         let drilled = || {
             panics::drill(part, &object);
+            // While pods keep coming, this thread never ends, and keeps free pages of every size.
+            skiff_kit::memory::collect_if_requested();
             work()
         };
         panics::catch(drilled).inspect_err(|panicked| panicked.tell(part, &object))

@@ -21,6 +21,7 @@ pub fn server_runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers.into())
         .on_thread_park(collect_if_requested)
+        .on_thread_stop(collect)
         .enable_all()
         .build()
 }
@@ -40,11 +41,21 @@ pub fn give_back() {
     collect_if_requested();
 }
 
-fn collect_if_requested() {
+/// Returns this thread's free memory if [`give_back`] was called since it last did. A long-lived
+/// thread outside of [`server_runtime`] calls it before it sleeps.
+pub fn collect_if_requested() {
     let requested = COLLECTIONS.load(Ordering::Relaxed);
     if COLLECTED.replace(requested) != requested {
-        mimalloc::collect(true);
+        collect();
     }
+}
+
+/// Returns the free pages of this thread's heap, and those that no thread owns.
+///
+/// A thread for blocking work does this when it ends. That is ten seconds after its last task, so
+/// after the load is over, and its pages would stay resident until the next load.
+fn collect() {
+    mimalloc::collect(true);
 }
 
 /// Restores the host's policy for transparent huge pages. Call it between fork and exec.
@@ -60,7 +71,40 @@ pub fn allow_huge_pages() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::alloc::{GlobalAlloc, Layout};
+
     use super::*;
+
+    /// Whether the page at `address`, which must be mapped, is in memory.
+    fn is_resident(address: usize) -> bool {
+        let mut status = 0;
+        // SAFETY: the kernel only looks the address up, and writes one byte for one page.
+        let result = unsafe { libc::mincore(address as *mut libc::c_void, 1, &raw mut status) };
+        assert_eq!(result, 0, "{}", io::Error::last_os_error());
+        status & 1 == 1
+    }
+
+    #[test]
+    fn a_blocking_thread_returns_its_free_memory_when_it_ends() {
+        const LARGEST_PAGE_BYTES: usize = 64 << 10;
+        let runtime = server_runtime().unwrap();
+        let work = runtime.spawn_blocking(|| {
+            let layout = Layout::new::<[u8; 4 * LARGEST_PAGE_BYTES]>();
+            // SAFETY: the block is written within its size, and freed with its own layout.
+            unsafe {
+                let block = Allocator.alloc(layout);
+                assert!(!block.is_null());
+                block.write_bytes(1, layout.size());
+                let page = block.addr().next_multiple_of(LARGEST_PAGE_BYTES);
+                assert!(is_resident(page));
+                Allocator.dealloc(block, layout);
+                page
+            }
+        });
+        let page = runtime.block_on(work).unwrap();
+        drop(runtime);
+        assert!(!is_resident(page));
+    }
 
     #[test]
     fn workers_grow_with_the_cpus_only_on_large_hosts() {

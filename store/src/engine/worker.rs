@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
-use skiff_kit::panics;
+use skiff_kit::{memory, panics};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Engine, EngineError, Meta, Tidy};
@@ -236,6 +236,7 @@ impl Worker {
                     Err(mpsc::error::TryRecvError::Disconnected) => return,
                 }
             } else {
+                memory::collect_if_requested();
                 let Some(job) = self.queue.blocking_recv() else { return };
                 Some(job)
             };

@@ -9,6 +9,7 @@ use std::future::Future;
 use std::io;
 
 use parking_lot::Mutex;
+use skiff_kit::memory;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -34,7 +35,10 @@ impl Executor {
         if let Background::Simulated(_) = background {
             return Ok(Self { handle: Handle::current(), thread: Mutex::default() });
         }
-        let runtime = Builder::new_current_thread().enable_time().build()?;
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .on_thread_park(memory::collect_if_requested)
+            .build()?;
         let handle = runtime.handle().clone();
         let (running, ended) = oneshot::channel::<()>();
         let thread = std::thread::Builder::new().name("store-raft".into()).spawn(move || {
