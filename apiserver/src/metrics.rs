@@ -22,8 +22,7 @@ const CERTIFICATE_BUCKET_SECONDS: [f64; 14] = [
     0.0, 1800.0, 3600.0, 7200.0, 21600.0, 43200.0, 86400.0, 172800.0, 345600.0, 604800.0,
     2592000.0, 7776000.0, 15552000.0, 31104000.0,
 ];
-/// Some 400 bytes each. Custom resources come and go, and their series stay: beyond this many,
-/// new ones are counted without a resource.
+/// Some 400 bytes each. Beyond this many, new ones are counted without a resource.
 const MAX_SERIES: usize = 2048;
 const SUBRESOURCES: [&str; 17] = [
     "approval",
@@ -132,13 +131,13 @@ impl Labels {
 }
 
 impl Requests {
-    /// `is_served` is asked only about a resource that has no series yet.
+    /// `is_served` is called only if the labels have no series yet.
     pub fn count(
         &self,
         mut labels: Labels,
         code: u16,
         took: Duration,
-        is_served: impl FnOnce(&Resource) -> bool,
+        is_served: impl Fn(&Resource) -> bool,
     ) {
         // Strangers could use up the series by asking for every resource in every way.
         if code == StatusCode::UNAUTHORIZED {
@@ -148,9 +147,14 @@ impl Requests {
         if let Some(series) = all.get_mut(&labels) {
             return series.add(code, took);
         }
-        let is_full = all.len() >= MAX_SERIES;
-        if labels.resource.as_ref().is_some_and(|resource| is_full || !is_served(resource)) {
-            labels = labels.without_resource();
+        if let Some(resource) = &labels.resource {
+            let is_known = is_served(resource);
+            if is_known && all.len() >= MAX_SERIES {
+                remove_unserved(&mut all, &is_served);
+            }
+            if !is_known || all.len() >= MAX_SERIES {
+                labels = labels.without_resource();
+            }
         }
         all.entry(labels).or_default().add(code, took);
     }
@@ -167,7 +171,7 @@ impl Requests {
     }
 
     /// In Prometheus' text format.
-    pub fn text(&self) -> String {
+    pub fn text(&self, is_served: impl Fn(&Resource) -> bool) -> String {
         let (mut page, none) = (Page::default(), Resource::new("", "", ""));
         page.counter(
             "apiserver_request_terminations_total",
@@ -181,7 +185,8 @@ impl Requests {
             &[],
             &self.certificate_seconds,
         );
-        let all = self.series.lock();
+        let mut all = self.series.lock();
+        remove_unserved(&mut all, &is_served);
         for (Labels { face, verb, resource, subresource, scope }, series) in all.iter() {
             let Resource { group, version, plural } = resource.as_ref().unwrap_or(&none);
             let is_long_running = matches!(verb, Verb::Watch | Verb::Connect);
@@ -209,6 +214,11 @@ impl Requests {
         }
         page.text()
     }
+}
+
+/// Removes the series of deleted CRDs.
+fn remove_unserved(all: &mut HashMap<Labels, Series>, is_served: &dyn Fn(&Resource) -> bool) {
+    all.retain(|labels, _| labels.resource.as_ref().is_none_or(is_served));
 }
 
 impl Default for Series {
@@ -245,5 +255,18 @@ mod tests {
             }
             assert_eq!(requests.series.lock().len(), series);
         }
+    }
+
+    #[test]
+    fn series_end_with_their_resource() {
+        let requests = Requests::default();
+        for n in 0..=MAX_SERIES {
+            let resource = Resource { plural: format!("r{n}").into(), ..PODS };
+            let labels = Labels::rest(Verb::Get).of(resource.clone(), "");
+            requests.count(labels, 200, Duration::ZERO, |other| *other == resource);
+        }
+        let last = format!("resource=\"r{MAX_SERIES}\"");
+        assert!(requests.text(|_| true).contains(&last));
+        assert!(!requests.text(|_| false).contains(&last));
     }
 }

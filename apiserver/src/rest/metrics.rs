@@ -48,6 +48,7 @@ pub fn text(core: &Core) -> String {
     if let Some(audit) = &core.config().audit {
         audit.write_metrics(&mut page);
     }
+    let requests = core.requests().text(|resource| core.storage().serves(resource));
     // Last: controllers, scheduler and cluster DNS, where they run in this process.
-    [page.text(), core.requests().text(), skiff_kit::metrics::text()].concat()
+    [page.text(), requests, skiff_kit::metrics::text()].concat()
 }
