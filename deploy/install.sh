@@ -37,7 +37,7 @@ build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
 page=()
 command -v npm >/dev/null || page=(nodejs npm)
 dist=("${page[@]}" binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
-test=("${dist[@]}" createrepo-c dnf lintian rpm bind9-dnsutils busybox-static chromium curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl pebble procps redis-server shellcheck slirp4netns systemd uidmap vagrant wireguard-tools xfsprogs)
+test=("${dist[@]}" createrepo-c dnf lintian rpm bind9-dnsutils busybox-static chromium curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod libfaketime nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl pebble procps redis-server shellcheck slirp4netns systemd uidmap vagrant wireguard-tools xfsprogs)
 peers=(haproxy ipvsadm nginx unbound)
 # The services that the test and benchmark packages would enable at boot, where they take skiff's ports.
 declare -A units=([docker-registry]=docker-registry [etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)

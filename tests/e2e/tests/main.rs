@@ -56,6 +56,7 @@ mod restart;
 mod runtime_faults;
 mod simulate;
 mod snapshot;
+mod soak;
 mod storage;
 mod store_faults;
 mod store_members;

@@ -1,13 +1,13 @@
 //! Importing images through the API server, removing them by hand, and garbage collection.
 
 mod peers;
-mod soak;
 
 use std::io::{BufRead, BufReader, Seek};
 use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
 use skiff_e2e::cluster::{Cluster, root};
+use skiff_e2e::host::Host;
 use skiff_e2e::images::{WEB_1, WEB_2};
 use skiff_e2e::machines::Machines;
 use skiff_e2e::store::lan::Lan;
@@ -18,12 +18,16 @@ const CLOSED_KUBELET_PORT: &str = "add table inet skiff_test; \
     add chain inet skiff_test input { type filter hook input priority -300; }; \
     add rule inet skiff_test input tcp dport 10250 drop";
 
-/// `registry.py` on the loopback address of the cluster's host.
-struct Registry(Child);
+/// `registry.py` on the loopback address of a host.
+pub struct Registry(Child);
 
 impl Registry {
     fn start(cluster: &Cluster) -> Self {
-        let mut command = cluster.host.command("python3");
+        Self::start_on(&cluster.host)
+    }
+
+    pub fn start_on(host: &Host) -> Self {
+        let mut command = host.command("python3");
         command.arg(root().join("tests/e2e/tests/images/registry.py")).stdout(Stdio::piped());
         let mut registry = Self(command.spawn().expect("python3 starts"));
         let mut lines = BufReader::new(registry.0.stdout.take().expect("a pipe")).lines();
@@ -39,7 +43,7 @@ impl Drop for Registry {
     }
 }
 
-fn app(number: usize) -> String {
+pub fn app(number: usize) -> String {
     format!("127.0.0.1:5000/app:{number}")
 }
 
