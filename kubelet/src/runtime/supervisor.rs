@@ -5,6 +5,7 @@ mod config_file;
 mod integrity;
 mod process;
 mod reset;
+mod task_dirs;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -249,6 +250,9 @@ async fn launch(config: &Config) -> Result<Running, SupervisorError> {
     }
     super::embedded::restore_shim(&config.root, bundles(&config.state))
         .map_err(|source| io_error("restore the shim in", &config.root, source))?;
+    if let Err(error) = task_dirs::restore_namespaces(&config.root, &config.state) {
+        tracing::warn!(%error, "cannot prepare the cleanup of containerd's old task directories");
+    }
     let file = config.file();
     let text = render(config);
     // As it is already, it needs no room on a disk that has none.
@@ -338,7 +342,7 @@ fn logs(config: &Config) -> Vec<(PathBuf, u64)> {
 /// The directories of containerd's tasks.
 fn bundles(state: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = |dir| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path());
-    entries(state.join("io.containerd.runtime.v2.task")).flat_map(entries)
+    entries(state.join(task_dirs::TASKS)).flat_map(entries)
 }
 
 fn io_error(operation: &'static str, path: &Path, source: std::io::Error) -> SupervisorError {
