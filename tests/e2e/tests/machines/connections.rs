@@ -52,14 +52,18 @@ fn config_map(n: usize) -> String {
 }
 
 #[test]
-fn many_watches_use_another_connection_that_survives_a_restart_and_closes_with_them() {
+fn many_watches_use_another_connection_that_closes_with_them_and_survives_a_restart() {
     let mut machines = Machines::start(1, &[]);
     // One for requests and watches, and the tunnel.
     wait_for_api_connections(&machines.agents[0].host, 2);
     machines.server.apply(&reader_pod());
     all_ready(&machines.server, &["reader"]);
     wait_for_api_connections(&machines.agents[0].host, 3);
+    machines.server.skiff(&["delete", "pod", "reader"]);
+    wait_for_api_connections(&machines.agents[0].host, 2);
 
+    machines.server.apply(&reader_pod());
+    all_ready(&machines.server, &["reader"]);
     machines.server.kill_server();
     machines.server.start_server();
     machines.server.wait_ready();
@@ -77,7 +81,4 @@ fn many_watches_use_another_connection_that_survives_a_restart_and_closes_with_t
             if all_have_it && !found.is_empty() { Ok(()) } else { Err(found.join("\n")) }
         });
     }
-
-    machines.server.skiff(&["delete", "pod", "reader"]);
-    wait_for_api_connections(&machines.agents[0].host, 2);
 }
