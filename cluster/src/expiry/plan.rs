@@ -35,7 +35,14 @@ pub fn expiring(certificates: &[Certificate], now: SystemTime) -> Vec<Expiring> 
 pub fn next_check(certificates: &[Certificate], now: SystemTime) -> SystemTime {
     let times = certificates.iter().map(|certificate| {
         let warn_from = certificate.validity.warn_from();
-        if now < warn_from { warn_from } else { now + WARNING_CHECK_INTERVAL }
+        let not_after = certificate.validity.not_after;
+        if now < warn_from {
+            warn_from
+        } else if now < not_after {
+            not_after.min(now + WARNING_CHECK_INTERVAL)
+        } else {
+            now + WARNING_CHECK_INTERVAL
+        }
     });
     times.fold(now + CHECK_INTERVAL, SystemTime::min)
 }
@@ -62,5 +69,7 @@ mod tests {
         assert_eq!(next_check(&all, day(1)), day(2));
         assert_eq!(next_check(&all, just_before), day(3285));
         assert_eq!(next_check(&all, day(3285)), day(3285) + WARNING_CHECK_INTERVAL);
+        assert_eq!(next_check(&all, day(3650) - Duration::from_secs(1)), day(3650));
+        assert_eq!(next_check(&all, day(3650)), day(3650) + WARNING_CHECK_INTERVAL);
     }
 }
