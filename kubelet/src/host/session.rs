@@ -1,5 +1,5 @@
 //! Kills a command with everything that it started: the processes of its session, and their
-//! descendants. The OCI runtime makes each exec the leader of a new session. This code blocks.
+//! descendants. runc and crun start each exec in a new session. This code blocks.
 //!
 //! A process is identified by its PID and start time, and signaled through a descriptor. So a
 //! signal cannot reach another process that has reused the PID.
@@ -100,12 +100,12 @@ pub enum Order {
     ChildrenFirst,
 }
 
-/// Does nothing unless `leader` still exists and leads a session.
-pub fn kill(leader: Process, order: Order) {
-    if leader.session != leader.pid {
-        return;
-    }
-    let mut session = Session { id: leader.pid, members: vec![leader], others: HashSet::new() };
+/// Does nothing if `command` no longer exists. Its session is included unless one of the
+/// `bystanders` is in it. The command need not lead its session: under crun, the leader has exited.
+pub fn kill(command: Process, bystanders: &[Process], order: Order) {
+    let is_shared = bystanders.iter().any(|other| other.session == command.session);
+    let id = if is_shared { None } else { Some(command.session) };
+    let mut session = Session { id, members: vec![command], others: HashSet::new() };
     session.stop();
     if order == Order::ChildrenFirst {
         let started = Instant::now();
@@ -123,7 +123,8 @@ pub fn kill(leader: Process, order: Order) {
 }
 
 struct Session {
-    id: i32,
+    /// `None` if only descendants are members.
+    id: Option<i32>,
     /// Each parent comes before its children.
     members: Vec<Process>,
     /// PIDs that need not be read again, because no process can join a session.
@@ -190,14 +191,14 @@ impl Session {
 }
 
 /// Adds to the `known` members the others of their session, and all descendants.
-fn members(session: i32, mut known: Vec<Process>, found: &[Process]) -> Vec<Process> {
+fn members(session: Option<i32>, mut known: Vec<Process>, found: &[Process]) -> Vec<Process> {
     // Once a session is empty, another one can get its ID.
-    let session_exists = known.iter().any(|member| member.session == session);
+    let session_exists = known.iter().any(|member| Some(member.session) == session);
     let mut pids: HashSet<i32> = known.iter().map(|member| member.pid).collect();
     loop {
         let count = known.len();
         for process in found {
-            let is_in_session = session_exists && process.session == session;
+            let is_in_session = session_exists && Some(process.session) == session;
             if (is_in_session || pids.contains(&process.parent)) && pids.insert(process.pid) {
                 known.push(*process);
             }
@@ -232,7 +233,7 @@ mod tests {
     }
 
     fn member_pids(known: Process, found: &[Process]) -> Vec<i32> {
-        members(20, vec![known], found).iter().map(|member| member.pid).collect()
+        members(Some(20), vec![known], found).iter().map(|member| member.pid).collect()
     }
 
     #[test]
@@ -258,6 +259,28 @@ mod tests {
             process(25, 10, 25),
         ];
         assert_eq!(member_pids(leader, &found), [20, 21, 23, 24]);
+        let descendants = members(None, vec![leader], &found);
+        assert_eq!(descendants, [leader, process(21, 20, 21), process(23, 21, 21)]);
+    }
+
+    #[test]
+    fn the_orphans_of_a_command_that_does_not_lead_its_session_are_killed() {
+        use std::io::{BufRead, BufReader};
+        use std::process::{Command, Stdio};
+
+        // As under crun, the session's leader starts the command and exits.
+        let script = "sh -c '(sleep 120 && echo survived &); echo $$; exec sleep 120' &";
+        let mut setsid = Command::new("setsid");
+        setsid.args(["sh", "-c", script]).stdout(Stdio::piped());
+        let mut leader = setsid.spawn().expect("starts");
+        let mut lines = BufReader::new(leader.stdout.take().expect("a pipe")).lines();
+        leader.wait().expect("exits");
+        let pid = lines.next().expect("a line").expect("reads").parse().expect("a PID");
+        let command = Process::read(pid).expect("runs");
+        assert_ne!(command.session, pid);
+        let own = Process::read(std::process::id() as i32).expect("this process");
+        kill(command, &[own], Order::Together);
+        assert!(lines.next().is_none());
     }
 
     #[test]

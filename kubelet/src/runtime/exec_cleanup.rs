@@ -142,11 +142,12 @@ impl Inner {
 
     async fn kill_session(&self, id: &str, exec_id: &str) -> Result<(), Status> {
         let Some(namespace) = self.namespace_of_host_container(id).await? else { return Ok(()) };
-        let Some(leader) = self.live_process(id, exec_id).await? else { return Ok(()) };
+        let Some(command) = self.live_process(id, exec_id).await? else { return Ok(()) };
         let Some(main) = self.live_process(id, "").await? else { return Ok(()) };
+        let Some(shim) = Process::read(main.parent) else { return Ok(()) };
         // Both are children of the shim. If the exec is still alive, it had its PID when that was read.
-        if leader.pid == main.pid
-            || leader.parent != main.parent
+        if command.pid == main.pid
+            || command.parent != shim.pid
             || self.live_process(id, exec_id).await?.is_none()
         {
             return Ok(());
@@ -159,7 +160,7 @@ impl Inner {
             ExecPurpose::Probe if queued.elapsed() < MAX_BACKLOG => Order::ChildrenFirst,
             _ => Order::Together,
         };
-        let kill = move || session::kill(leader, order);
+        let kill = move || session::kill(command, &[main, shim], order);
         let _ = edge::blocking("containerd", id.to_owned(), kill).await;
         Ok(())
     }
