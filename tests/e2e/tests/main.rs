@@ -23,6 +23,7 @@ mod envtest;
 mod etcdctl;
 mod eviction;
 mod examples;
+mod finished_pods;
 mod gateway;
 mod helm;
 mod history;
