@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_blocking_thread_returns_its_free_memory_when_it_ends() {
         const LARGEST_PAGE_BYTES: usize = 64 << 10;
-        let runtime = server_runtime().unwrap();
+        let runtime = server_runtime().expect("a runtime");
         let work = runtime.spawn_blocking(|| {
             let layout = Layout::new::<[u8; 4 * LARGEST_PAGE_BYTES]>();
             // SAFETY: the block is written within its size, and freed with its own layout.
@@ -101,7 +101,7 @@ mod tests {
                 page
             }
         });
-        let page = runtime.block_on(work).unwrap();
+        let page = runtime.block_on(work).expect("no panic");
         drop(runtime);
         assert!(!is_resident(page));
     }
