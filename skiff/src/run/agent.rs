@@ -166,7 +166,8 @@ async fn run_as(
         Holder::new(api.clone(), &data_dir, &common.node_name, common.addresses.node_ip)?;
     holder.acquire().await?;
     // The connection's own few calls use `api`. Those of the components grow with the workload.
-    let pooled = GrpcApi::pooled(channel.clone(), Connector::new(guard.clone(), dialer.clone()));
+    let connector = Connector::new(channel.clone(), guard.clone(), dialer.clone());
+    let pooled = GrpcApi::pooled(channel.clone(), connector);
     let kept = OfflineCache::with_connections(pooled.clone(), &data_dir, guard.connections());
     // Without the offline cache, which the next process writes.
     let direct: Arc<dyn Api> = pooled;

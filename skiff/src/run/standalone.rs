@@ -83,7 +83,8 @@ async fn over_the_api(global: &Global, role: Standalone) -> anyhow::Result<()> {
     let dialer = Dialer::new(&server.url, tls, &server.tls_name).map_err(anyhow::Error::msg)?;
     let channel = guard.channel(dialer.clone());
     let api = GrpcApi::on(channel.clone());
-    let pooled = GrpcApi::pooled(channel.clone(), Connector::new(guard, dialer.clone()));
+    let connector = Connector::new(channel.clone(), guard, dialer.clone());
+    let pooled = GrpcApi::pooled(channel.clone(), connector);
     let access = Access::Remote(pooled.clone(), election.map(|config| (Arc::new(config), pooled)));
     let identity = node::Identity {
         trust: trust.clone(),
