@@ -86,15 +86,24 @@ impl Storage {
     ) -> Result<Arc<Self>, KvError> {
         let Settings { limits, compaction_interval, event_ttl, keyring, shutdown } = settings;
         let codec = Arc::new(Codec::new(keyring));
-        let start =
-            || Hub::start(kv.clone(), codec.clone(), limits, observers.clone(), shutdown.clone());
+        let catalog = watch::Sender::new(Arc::default());
+        let start = || {
+            Hub::start(
+                kv.clone(),
+                codec.clone(),
+                limits,
+                catalog.subscribe(),
+                observers.clone(),
+                shutdown.clone(),
+            )
+        };
         let hub = wait::retry(&shutdown, start).await?;
         compactor::start(kv.clone(), hub.follow(), compaction_interval, shutdown.clone());
         Ok(Arc::new(Self {
             kv,
             hub,
             codec,
-            catalog: watch::Sender::new(Arc::default()),
+            catalog,
             event_lease: EventLease::default(),
             event_ttl,
             last_written: AtomicI64::new(0),

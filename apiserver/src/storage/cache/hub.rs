@@ -26,7 +26,7 @@ use crate::storage::codec::{Codec, storage_kind};
 use crate::storage::entry::Prepared;
 use crate::storage::event_limit::{self, EventLimit};
 use crate::storage::{error, key};
-use skiff_kinds::KindRef;
+use skiff_kinds::{Catalog, KindRef};
 
 /// How long a reader waits for a revision that the store has but the caches have not.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,6 +43,7 @@ pub struct Hub {
     codec: Arc<Codec>,
     /// By the resource's segment. Each holds the storage version.
     caches: RwLock<HashMap<String, Arc<Cached>>>,
+    catalog: watch::Receiver<Arc<Catalog>>,
     observers: Vec<Arc<dyn Observer>>,
     event_limit: Arc<EventLimit>,
     /// A cache was dropped; those that are observed must come again.
@@ -84,6 +85,7 @@ impl Hub {
         kv: Arc<dyn Kv>,
         codec: Arc<Codec>,
         limits: Limits,
+        catalog: watch::Receiver<Arc<Catalog>>,
         observers: Vec<Arc<dyn Observer>>,
         shutdown: CancellationToken,
     ) -> Result<Arc<Self>, KvError> {
@@ -94,6 +96,7 @@ impl Hub {
             codec,
             limits,
             caches: RwLock::default(),
+            catalog,
             observers,
             event_limit: Arc::default(),
             dropped: Notify::new(),
@@ -233,13 +236,26 @@ impl Hub {
             Some(outdated) => outdated.cache.close(false),
             None => {}
         }
+        let requested = kind;
         let kind = storage_kind(kind);
         let observes = |o: &&Arc<dyn Observer>| o.resources().contains(kind.resource());
         let observers = self.observers.iter().filter(observes).cloned().collect();
         let cache = Arc::new(ResourceCache::new(kind, self.limits, observers));
         let cached = Arc::new(Cached { cache, filled: OnceCell::new() });
         caches.insert(segment.into_owned(), cached.clone());
+        drop(caches);
+        // The request may have begun before its CRD was deleted. Nothing else would drop this cache.
+        if self.is_deleted(requested) {
+            self.retire(requested.resource());
+        }
         cached
+    }
+
+    fn is_deleted(&self, kind: &KindRef) -> bool {
+        let resource = kind.resource();
+        let catalog = self.catalog.borrow();
+        matches!(kind, KindRef::Custom(_))
+            && catalog.get(&resource.group, &resource.plural).is_none()
     }
 
     /// Drops the cache of a custom resource whose kinds have changed or are gone. Its watchers
