@@ -11,6 +11,9 @@ use crate::soak::node::Node;
 
 pub const CONTAINERD_LOG: &str = "data/containerd/containerd.log";
 pub const CONTAINERD_LOG_BYTES: u64 = 10 << 20;
+const ROTATED_CONTAINERD_LOG: &str = "data/containerd/containerd.log.1";
+/// It also has the lines that containerd wrote during the rotation.
+const ROTATED_CONTAINERD_LOG_BYTES: u64 = CONTAINERD_LOG_BYTES + (256 << 10);
 pub const LAST_LOGS: &str = "data/kubelet/last-logs";
 const LAST_LOGS_BYTES: u64 = 8 << 20;
 /// The log, its reserved segment, the engine's segments with their garbage, and two snapshots.
@@ -54,8 +57,10 @@ fn count_file(sample: &mut Sample, node: &Node, path: &Path, metadata: &Metadata
         add_bounded("bytes in data/store", STORE_BYTES, bytes);
     } else if parent.starts_with(LAST_LOGS) {
         add_bounded(&format!("bytes in {LAST_LOGS}"), LAST_LOGS_BYTES, bytes);
-    } else if text.starts_with(CONTAINERD_LOG) {
+    } else if text == CONTAINERD_LOG {
         add_bounded(&format!("bytes in {text}"), CONTAINERD_LOG_BYTES, metadata.len());
+    } else if text == ROTATED_CONTAINERD_LOG {
+        add_bounded(&format!("bytes in {text}"), ROTATED_CONTAINERD_LOG_BYTES, metadata.len());
     } else if parent.starts_with(OFFLINE_CACHE) {
         if age(node, metadata) > OFFLINE_CACHE_RETENTION {
             let name = format!("{}: old files in {OFFLINE_CACHE}", node.name);
