@@ -194,8 +194,15 @@ async fn after_a_reboot_everything_has_exited() {
     supervisor.stop().await;
     // Processes, mounts and the state folders go; the data folders stay.
     host.lose_power();
+    let task_dirs = || {
+        let namespaces = std::fs::read_dir(host.dir.join("c/io.containerd.runtime.v2.task"));
+        let namespaces = namespaces.expect("containerd's directory").flatten();
+        namespaces.flat_map(|namespace| std::fs::read_dir(namespace.path())).flatten().count()
+    };
+    assert_ne!(task_dirs(), 0);
     host.supervisor =
         Some(Supervisor::start(Host::supervisor_config(&host.dir)).await.expect("started"));
+    assert_eq!(task_dirs(), 0, "containerd removes the directories of the lost tasks");
     host.connect_again().await;
     let (sandboxes, _) = host.runtime.state().await.expect("a state");
     // The kernel's boot ID has not changed, as after a soft reboot or a restart of the node's container.

@@ -236,6 +236,22 @@ async fn deletion_takes_the_objects_along() {
 }
 
 #[tokio::test]
+async fn a_request_that_outlives_its_crd_leaves_no_watch_cache() {
+    let server = Server::start().await;
+    define(&server, certs()).await;
+    let storage = server.core.storage();
+    let kind = storage.kind(&CERTS).unwrap();
+    server.delete(&crd(CERTS_CRD)).await.unwrap();
+    served(&server, CERTS_CRD, false).await;
+    // The controller does this too, just after it has changed the catalog.
+    storage.hub().retire(&CERTS);
+
+    let cache = storage.hub().cache(&kind).await.unwrap();
+    assert!(cache.is_closed());
+    assert!(storage.hub().filled(&CERTS).is_none());
+}
+
+#[tokio::test]
 async fn a_restart_keeps_everything() {
     let server = Server::start().await;
     define(&server, certs()).await;
