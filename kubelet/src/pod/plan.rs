@@ -59,6 +59,11 @@ pub enum Action {
         attempt: u32,
         backoff: Duration,
     },
+    /// Runs a postStart hook again, because a restart of the kubelet has interrupted it.
+    RepeatPostStart {
+        id: String,
+        name: String,
+    },
     Kill {
         id: String,
         name: String,

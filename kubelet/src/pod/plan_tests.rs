@@ -133,6 +133,7 @@ fn word(action: &Action) -> String {
             format!("start:{name}#{attempt}+{}", backoff.as_secs())
         }
         Action::Kill { id, why, .. } => format!("kill:{id}:{why:?}"),
+        Action::RepeatPostStart { id, .. } => format!("post-start:{id}"),
         Action::Resize { id, .. } => format!("resize:{id}"),
         Action::RemoveContainer { id } => format!("remove:{id}"),
         Action::WaitUntil(until) => {

@@ -151,9 +151,12 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
     if input.has_exit_record {
         return vec![Step::Release];
     }
-    let actions = plan::plan(&input.runtime);
+    let mut actions = plan::plan(&input.runtime);
     if let Some(step) = verdict(input, &actions) {
         return vec![step];
+    }
+    if let Some(hook) = interrupted_hook(input, &actions) {
+        actions = vec![hook];
     }
     let has_sandbox = sandboxes.iter().any(|sandbox| sandbox.phase == Phase::Running);
     let runs = has_sandbox || containers.iter().any(|state| state.phase == Phase::Running);
@@ -179,6 +182,17 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
     }
     steps.extend(settle(input, vec![wait, input.volume_refresh.filter(|_| has_sandbox)]));
     steps
+}
+
+/// The postStart hook that an earlier kubelet did not finish. The next container waits for it.
+fn interrupted_hook(input: &Input<'_>, actions: &[Action]) -> Option<Action> {
+    let plan::Input { containers, probes, ended, .. } = input.runtime;
+    if ended || actions.iter().any(|action| matches!(action, Action::KillPod { .. })) {
+        return None;
+    }
+    let mut running = containers.iter().filter(|state| state.phase == Phase::Running);
+    let state = running.find(|state| probes.is_in_hook(&state.id))?;
+    Some(Action::RepeatPostStart { id: state.id.clone(), name: state.name.clone() })
 }
 
 /// True if a finished pod must not get an exit record, because it may run again after a reboot.

@@ -87,6 +87,9 @@ impl Worker {
                     self.sandbox.remove(id).await?;
                 }
                 Action::RemoveContainer { id } => self.containers.remove(observed, id).await?,
+                Action::RepeatPostStart { id, name } => {
+                    Box::pin(self.containers.post_start(pod, name, id)).await;
+                }
                 Action::Kill { id, name, why } => {
                     let kill = Box::pin(self.containers.kill(pod, id, name, *why));
                     self.handle.unless_deleted(kill).await.transpose()?;

@@ -14,7 +14,7 @@ use super::handle::WorkerHandle;
 use super::hooks::Hooks;
 use super::message::termination_message;
 use super::sandbox::Sandbox;
-use super::{Observed, log_links};
+use super::{Observed, log_links, post_start};
 use crate::backup::hold::Holds;
 use crate::config::Config;
 use crate::host::start_limit::{Priority, StartLimit};
@@ -24,7 +24,6 @@ use crate::pod::reference::{about_container, find_container, full_name, pod_ref}
 use crate::pod::resize;
 use crate::pod::restart::ROUND_ANNOTATION;
 use crate::pod::status::Waiting;
-use crate::pod::termination::pod_grace;
 use crate::ports::{Image, Phase, PodRef, Runtime, RuntimeError};
 use crate::probe::prober::{ProbeDeps, Prober};
 use crate::volume::MountedVolumes;
@@ -49,7 +48,7 @@ pub struct ContainerDeps {
 pub struct Containers {
     pub deps: Arc<ContainerDeps>,
     pub prober: Prober,
-    pod_ref: PodRef,
+    pub(super) pod_ref: PodRef,
     pub handle: Arc<WorkerHandle>,
     sandbox: Arc<Sandbox>,
     state: Mutex<State>,
@@ -79,6 +78,7 @@ impl Containers {
     ) -> Self {
         let prober = Prober::new(deps.probes.clone(), handle.wake.clone());
         prober.inherit(&pod.status);
+        prober.set_in_hook(post_start::interrupted(&deps.config, pod));
         let history = History::from_status(&pod.status, SystemTime::now());
         let state = Mutex::new(State { history, ..State::default() });
         Self { deps, prober, pod_ref: pod_ref(pod), handle, sandbox, state }
@@ -185,8 +185,7 @@ impl Containers {
         };
         tracing::debug!(pod = %self.pod_ref, "container is created");
         recorder.normal(&about, "Created", "Container created");
-        let hook = container.lifecycle.as_ref().and_then(|hooks| hooks.post_start.as_ref());
-        self.prober.set_in_hook(hook.map(|_| id.clone()));
+        self.expect_post_start(container, &id).await;
         if let Err(why) = runtime.start_container(&id).await {
             return self
                 .record_start_error(start, id, failed("RunContainerError", start_failure(why)))
@@ -200,21 +199,7 @@ impl Containers {
         // The status is written while the hook still runs.
         self.handle.wake.notify_one();
         log_links::link(&self.deps.config, &self.pod_ref, name, &id, &config.log_path).await;
-        if let Some(hook) = hook
-            && let Some(Err(why)) =
-                self.handle.unless_stopping(self.hooks(pod, container, &id).post_start(hook)).await
-        {
-            self.state().waiting.insert(name.clone(), why);
-            let stop =
-                self.stop(pod, container, &id, "FailedPostStartHook", pod_grace(pod), async {});
-            if let Some(Err(why)) = self.handle.unless_deleted(Box::pin(stop)).await {
-                tracing::warn!(
-                    container = id,
-                    "failed to stop the container after its postStart hook failed: {why}"
-                );
-            }
-        }
-        self.prober.set_in_hook(None);
+        self.post_start(pod, name, &id).await;
     }
 
     pub fn hooks<'a>(&'a self, pod: &'a Pod, container: &'a Container, id: &'a str) -> Hooks<'a> {

@@ -22,6 +22,7 @@ mod mounts;
 mod objects;
 pub(crate) mod pod_dir;
 mod pod_logs;
+mod post_start;
 mod registry;
 mod release;
 mod sandbox;

@@ -125,6 +125,39 @@ async fn a_failed_post_start_hook_stops_its_container_without_leaking_output() {
 }
 
 #[tokio::test]
+async fn a_post_start_hook_runs_again_only_if_a_restart_interrupts_it() {
+    let mut node = Node::start().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let next_request = async || {
+        let accepted = tokio::time::timeout(std::time::Duration::from_secs(60), listener.accept());
+        let (mut stream, _) = accepted.await.expect("the hook runs").expect("a connection");
+        assert_ne!(stream.read(&mut [0; 4096]).await.expect("a request"), 0);
+        stream
+    };
+    let hook = json!({"postStart": {"httpGet": {"host": "127.0.0.1", "port": port}}});
+    node.bind("web", with("lifecycle", hook));
+    let _interrupted = next_request().await;
+    node.stop_kubelet().await;
+    node.start_kubelet().await;
+    let mut repeated = next_request().await;
+    node.bind("during", one(json!(["run"])));
+    node.until_ready("during").await;
+    assert_ne!(condition(&node.pod("web").expect("the pod"), "Ready"), "True");
+    repeated.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.expect("responds");
+    node.until_ready("web").await;
+
+    // A third request would get no response, so the pod would not be Ready.
+    node.stop_kubelet().await;
+    node.start_kubelet().await;
+    node.bind("after", one(json!(["run"])));
+    node.until_ready("after").await;
+    let web = node.pod("web").expect("the pod");
+    assert_eq!(condition(&web, "Ready"), "True");
+    assert_eq!(container(&web, 0)["restartCount"], 0);
+}
+
+#[tokio::test]
 async fn a_deletion_ends_a_post_start_hook_after_an_earlier_update() {
     let node = Node::start().await;
     let mut spec = with("lifecycle", json!({"postStart": {"sleep": {"seconds": 3600}}}));
