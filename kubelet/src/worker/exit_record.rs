@@ -3,7 +3,7 @@
 //! even if the API or the offline cache has an older status. It is removed when the pod is deleted.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,23 @@ fn dir(config: &Config) -> PathBuf {
     config.root_dir.join("exit-records")
 }
 
+/// The directory has one directory of logs for each container.
+fn sync_logs(pod_dir: &Path) -> io::Result<()> {
+    for container in fs::read_dir(pod_dir)? {
+        let container = container?.path();
+        for log in fs::read_dir(&container)? {
+            let log = log?;
+            // Opening a named pipe would block.
+            if log.file_type()?.is_file() {
+                fs::File::open(log.path())?.sync_all()?;
+            }
+        }
+        fs::File::open(container)?.sync_all()?;
+    }
+    fs::File::open(pod_dir)?.sync_all()?;
+    file::sync_entry(pod_dir)
+}
+
 impl ExitRecord {
     pub fn exists(config: &Config, uid: &str) -> bool {
         // The UID may come from a request.
@@ -46,7 +63,11 @@ impl ExitRecord {
         files.filter_map(|file| file.file_name().into_string().ok()).collect()
     }
 
+    /// Also makes the pod's logs survive a power cut, because the pod does not run again.
     pub fn write(&self, config: &Config) -> io::Result<()> {
+        if let Err(error) = sync_logs(&config.pod_log_dir(&self.pod)) {
+            tracing::debug!(pod = %self.pod, %error, "failed to sync the logs of a finished pod");
+        }
         let dir = dir(config);
         if !dir.exists() {
             private_dir::create(&dir, 0o700)?;

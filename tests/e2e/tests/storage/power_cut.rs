@@ -153,3 +153,26 @@ fn an_agent_runs_its_pods_after_a_power_cut_without_a_server() {
     let url = format!("http://{}:8080/", agent.host.address);
     eventually("the host port", TIMEOUT, || machines.server.http(&url, None));
 }
+
+#[test]
+fn a_finished_pod_keeps_its_log_after_a_power_cut() {
+    let mut disks = Vec::new();
+    let mut cluster = Cluster::start_in("power-log", &[], |dir| {
+        let disk = Disk::new(dir);
+        disk.sh("mkdir data/logs && ln -s data/logs pods");
+        disks.push(disk);
+    });
+    cluster.import_images();
+    run(
+        &cluster,
+        "run job --image skiff.local/demo-web:1 --restart Never --command -- echo result",
+    );
+    let records = cluster.path("data/kubelet/exit-records");
+    eventually("the pod's release", TIMEOUT, || {
+        let count = |dir: &Path| std::fs::read_dir(dir).map_or(0, Iterator::count);
+        let counts = (count(&records), count(&cluster.path("data/kubelet/pods")));
+        (counts == (1, 0)).then_some(()).ok_or(format!("{counts:?} exit records and pods"))
+    });
+    cut_power(&mut cluster, &disks[0]);
+    prints(&cluster, "logs job", "result");
+}
