@@ -209,7 +209,8 @@ impl Dialer {
             let turn = if self.learns.load(Ordering::Relaxed) { ONLY_TURN } else { Duration::MAX };
             return self.kept(tokio::time::timeout(turn, self.connect(server)).await??);
         }
-        let (mut failures, mut kind) = (Vec::new(), io::ErrorKind::Other);
+        let mut failures = Vec::new();
+        let mut last = io::Error::from(io::ErrorKind::Other);
         let mut untried = (first..first + count).map(|at| at % count);
         let mut dialling = FuturesUnordered::new();
         while let Some(next) = untried.next() {
@@ -235,8 +236,8 @@ impl Dialer {
                     }
                     Err(error) => {
                         let server = &servers[at];
-                        kind = error.kind();
                         failures.push(format!("{}:{}: {error}", server.host, server.port));
+                        last = error;
                     }
                 }
                 if !is_last {
@@ -244,7 +245,7 @@ impl Dialer {
                 }
             }
         }
-        Err(io::Error::new(kind, failures.join("; ")))
+        Err(io::Error::new(last.kind(), AllFailed { failures, last }))
     }
 
     /// Its socket, for `pass_over`.
@@ -290,6 +291,15 @@ impl Dialer {
         let stream = BufReader::with_capacity(READ_BYTES, stream);
         Ok(TokioIo::new(self.tls.connect(server.name.clone(), stream).await?))
     }
+}
+
+/// No server of several could be reached.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", failures.join("; "))]
+struct AllFailed {
+    failures: Vec<String>,
+    #[source]
+    last: io::Error,
 }
 
 impl Server {

@@ -149,7 +149,25 @@ fn dialer(servers: &str, tls: rustls::ClientConfig) -> Result<Arc<Dialer>, Failu
     Dialer::new(servers, tls, "").map_err(|why| Failure::Final(anyhow::anyhow!("--server: {why}")))
 }
 
+/// True if the server's certificate was rejected only for its period of validity.
+fn is_outdated(error: &io::Error) -> bool {
+    use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+    // With several servers, the source is the error of the last one.
+    let last = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    let cause = last.unwrap_or(error).get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(
+        cause,
+        Some(rustls::Error::InvalidCertificate(
+            Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. }
+        ))
+    )
+}
+
 fn untrusted(servers: &str, error: &io::Error) -> Failure {
+    // After a step of its clock, a server needs a moment to renew its certificate.
+    if is_outdated(error) {
+        return Failure::Later(format!("{servers} has not renewed its certificate yet: {error}"));
+    }
     if error.kind() == io::ErrorKind::InvalidData {
         return Failure::Final(anyhow::anyhow!(
             "cannot verify the certificate of {servers} ({error}): if the host name does not match, start the server \
@@ -276,6 +294,41 @@ pub fn place(url: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_expired_server_certificate_is_retried_but_one_for_another_name_is_not() {
+        use skiff_kit::pki::{Ca, Request};
+        use skiff_kit::tls::{ClientAuth, server_config};
+
+        let dir = tempfile::tempdir().expect("a directory");
+        let ca = Ca::load_or_create(dir.path(), "ca").expect("a CA");
+        let issue = |ip: [u8; 4], seconds: u64| {
+            let ips = vec![ip.into()];
+            let request = Request { common_name: "server".into(), ips, ..Request::default() };
+            ca.issue(&request, Duration::from_secs(seconds)).expect("a certificate")
+        };
+        let expired = issue([127, 0, 0, 1], 0);
+        let misnamed = issue([192, 0, 2, 1], 3600);
+        tokio::time::sleep(Duration::from_millis(1100)).await;
+        for (identity, is_retried) in [(expired, true), (misnamed, false)] {
+            let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).expect("TLS");
+            let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let url = format!("https://{}", listener.local_addr().expect("an address"));
+            tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    let _ = acceptor.accept(stream).await;
+                }
+            });
+            for servers in [url.clone(), format!("{url},{url}")] {
+                let tls = client_config(&ca.cert_pem, None).expect("TLS");
+                let dialer = Dialer::new(&servers, tls, "").expect("a dialer");
+                let Err(error) = dialer.dial().await else { panic!("{servers} was trusted") };
+                let failure = untrusted(&servers, &error);
+                assert_eq!(matches!(failure, Failure::Later(_)), is_retried, "{error}");
+            }
+        }
+    }
 
     #[test]
     fn a_clock_that_is_off_is_named() {
