@@ -17,15 +17,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 use async_trait::async_trait;
+use serde_json::json;
 use skiff_apiserver::join::{Authorities, Step as Asked};
-use skiff_client::{Api, Cache, ListOptions, Target};
+use skiff_client::{Api, Cache, ListOptions, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::signing::key_hash;
 use skiff_kit::pki::{self, Ca};
 use skiff_kit::tls::Trust;
 use skiff_proto::grpc::join::ChangeAuthoritiesResponse;
 use skiff_proto::model::{AUTHORITY_KEY, MACHINE_KEY, Node};
-use skiff_proto::{Status, resource};
+use skiff_proto::{Status, Timestamp, resource};
 use skiff_store::kv::{
     Compare, DeleteRequest, KeyRange, Kv, KvError, Op, RangeRequest, Revision, TxnRequest,
     WatchMessage, WatchRequest,
@@ -199,6 +200,7 @@ impl Authorities for Rotator {
             (Asked::Finish, Some(exchange)) => {
                 let behind = self.behind(&*kv, Some(exchange)).await?;
                 refuse_for(&behind, "finishing the CA rotation would lock out")?;
+                self.mark_older_backups(exchange).await?;
                 Some(exchange.clone().finished())
             }
         };
@@ -266,6 +268,19 @@ impl Rotator {
         let authorities = authorities.collect::<anyhow::Result<_>>()?;
         tracing::info!("started a CA rotation; the previous CAs are still trusted");
         Ok(Exchange { since, both: true, authorities, past })
+    }
+
+    /// Backups from before the rotation have only the previous CAs. `skiff status` reads this key
+    /// of their record, and warns about them.
+    async fn mark_older_backups(&self, exchange: &Exchange) -> Result<(), Status> {
+        let since = UNIX_EPOCH + Duration::from_secs(exchange.since.unsigned_abs());
+        let data = json!({"data": {"ca-rotation": Timestamp::seconds(since).to_string()}});
+        let patch = Patch::Merge(data.to_string().into());
+        let target = Target::one(&resource::CONFIG_MAPS, "kube-system", "skiff-backups");
+        match self.api()?.patch(&target, patch, &WriteOptions::default()).await {
+            Err(status) if !status.is_not_found() => Err(status),
+            _ => Ok(()),
+        }
     }
 
     async fn write(&self, kv: &dyn Kv, next: &Exchange, since: Revision) -> Result<(), Status> {

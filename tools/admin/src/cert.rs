@@ -210,6 +210,9 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
         print(format_args!(
             "only CA {signs} is trusted now: kubeconfigs and tokens from before the rotation are no longer valid\n"
         ));
+        tell(format_args!(
+            "Take a new backup: the nodes would reject a server that is restored from an older one.\n"
+        ));
         if let Some(update) = update_context(global) {
             tell(format_args!("To update the cluster's context, run `{update}`.\n"));
         }
@@ -231,7 +234,7 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
         None => "`skiff kubeconfig` on a server".to_owned(),
     };
     tell(format_args!(
-        "Replace kubeconfigs that were issued before {since} ({how}), then run `{}`.\n",
+        "Replace kubeconfigs that were issued before {since} ({how}), and restart the pods that use the API, because most read the CA only once. Then run `{}`.\n",
         skiff_command::admin("cert rotate-ca --finish")
     ));
     Ok(0)

@@ -22,6 +22,8 @@ pub struct Summary {
 struct Entry {
     kind: String,
     node: String,
+    /// `None` for a backup of an agent's volumes, which has no snapshot.
+    cluster: Option<String>,
     time: String,
     location: String,
     off_host: bool,
@@ -76,6 +78,9 @@ fn summarize(config_map: &Value, now: SystemTime) -> Summary {
     lines.extend(
         warnings.map(|warning| format!("Warning about the last backup of volumes: {warning}")),
     );
+    let snapshots: Vec<&Entry> =
+        backups.iter().filter(|entry| entry.kind != "volumes" || entry.cluster.is_some()).collect();
+    lines.extend(rotation_warning(config_map, &snapshots));
     let failure = |entry: &Entry| {
         let what = match &*entry.job {
             "backup" => "Backups",
@@ -94,6 +99,24 @@ fn summarize(config_map: &Value, now: SystemTime) -> Summary {
             .map(printable)
             .collect(),
     }
+}
+
+/// Warns if the last snapshot, or the last one off the host, has only CAs that the nodes no longer
+/// trust. `snapshots` are sorted by time. `cluster/src/ca_rotation` records the rotation.
+fn rotation_warning(config_map: &Value, snapshots: &[&Entry]) -> Option<String> {
+    let rotation = Timestamp::parse(config_map["data"]["ca-rotation"].as_str()?)?;
+    let is_older =
+        |entry: &&Entry| Timestamp::parse(&entry.time).is_some_and(|time| time <= rotation);
+    let which = if snapshots.last().is_some_and(is_older) {
+        "last backup"
+    } else if snapshots.iter().rfind(|entry| entry.off_host).is_some_and(is_older) {
+        "last backup off the host"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "Warning: the {which} predates the CA rotation, so the nodes would reject a server that is restored from it. Take a new one."
+    ))
 }
 
 /// A line for each deadline that has passed. `lib/backup/src/schedule/deadline.rs` writes them.
@@ -128,6 +151,29 @@ mod tests {
         let noon = Timestamp::parse("2026-01-31T12:00:00Z").expect("a time").system_time();
         let Summary { backups, failures } = summarize(&json!({"data": data}), noon);
         assert_eq!([backups, failures].concat(), expected);
+    }
+
+    #[test]
+    fn a_backup_from_before_a_ca_rotation_gets_a_warning() {
+        let warning = |entries: &[(&str, u32, bool)]| {
+            let mut data = json!({"ca-rotation": "2026-01-31T06:00:00Z"});
+            for (kind, hour, off_host) in entries {
+                let time = format!("2026-01-31T{hour:02}:00:00Z");
+                let entry = json!({"kind": kind, "time": time, "offHost": off_host});
+                data[time] = entry.to_string().into();
+            }
+            let noon = Timestamp::parse("2026-01-31T12:00:00Z").expect("a time").system_time();
+            let lines = summarize(&json!({"data": data}), noon).backups;
+            let warning = lines.iter().find_map(|line| line.split_once(" predates the CA"));
+            warning.map(|(start, _)| start.to_owned()).unwrap_or_default()
+        };
+        assert_eq!(warning(&[]), "");
+        assert_eq!(warning(&[("manual", 5, false)]), "Warning: the last backup");
+        assert_eq!(warning(&[("manual", 5, false), ("scheduled", 7, false)]), "");
+        let agent_only = [("manual", 5, false), ("volumes", 7, false)];
+        assert_eq!(warning(&agent_only), "Warning: the last backup");
+        let old_upload = [("manual", 5, true), ("scheduled", 7, false)];
+        assert_eq!(warning(&old_upload), "Warning: the last backup off the host");
     }
 
     #[test]

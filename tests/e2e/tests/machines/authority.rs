@@ -142,6 +142,27 @@ fn the_cluster_gets_another_authority_while_it_works() {
 }
 
 #[test]
+fn status_warns_about_a_backup_from_before_the_rotation() {
+    let cluster = Cluster::start("rotation-backup");
+    let data = cluster.path("data").display().to_string();
+    let save = || cluster.skiff(&["snapshot", "save", "--data-dir", &data]);
+    let status = || output(&cluster, &["status"]).1;
+    save();
+    cluster.skiff(&["cert", "rotate-ca"]);
+    assert!(!status().contains("predates the CA rotation"), "the previous CA is still trusted");
+    cluster.skiff(&["cert", "rotate-ca", "--finish"]);
+    eventually("the warning", SOON, || {
+        let status = status();
+        status.contains("the last backup predates the CA rotation").then_some(()).ok_or(status)
+    });
+    // The record counts in seconds.
+    std::thread::sleep(Duration::from_secs(1));
+    save();
+    let status = status();
+    assert!(status.contains("Last backup: ") && !status.contains("predates"), "{status}");
+}
+
+#[test]
 fn the_exchange_is_for_administrators() {
     let cluster = Cluster::start("authority");
     let data = cluster.path("data").display().to_string();
