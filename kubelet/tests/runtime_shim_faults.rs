@@ -190,3 +190,29 @@ async fn a_container_keeps_writing_if_an_attached_client_does_not_read() {
         state = host.wait_for("p", &id, Phase::Exited) => assert_eq!(state.exit_code, Some(0)),
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_attach_and_leave_do_not_grow_the_shim() {
+    let host = Host::start().await;
+    let (_, id) = host.run_with("p", SLEEP, |_, _| {}).await;
+    let shim = parent_of(pid_of(&host, "p", &id).await);
+    let kibibytes_after = async |clients: usize| {
+        let mut attached = 0;
+        for _ in 0..clients {
+            let (io, _output, _) = io(false);
+            let session = host.runtime.attach(&id, io);
+            // A client is rejected while four earlier ones are still leaving.
+            match tokio::time::timeout(Duration::from_millis(10), session).await {
+                Ok(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+                Err(_) => attached += 1,
+            }
+        }
+        assert!(attached > clients / 2, "only {attached} of {clients} clients attached");
+        let status = std::fs::read_to_string(format!("/proc/{shim}/status")).expect("the shim");
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("RssAnon");
+        line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number")
+    };
+    let before = kibibytes_after(20).await;
+    let after = kibibytes_after(300).await;
+    assert!(after <= before + 100, "from {before} to {after} KiB");
+}

@@ -59,7 +59,7 @@ impl Inner {
             AbortOnDrop(skiff_kit::spawn(resize))
         });
         let over = async {
-            self.wait(id).await?;
+            self.exits.wait(&self.connection, id).await?;
             // The logger goes with the task, and not before it has written everything.
             self.reap(id).await
         };

@@ -51,6 +51,7 @@ mod resize;
 mod rootless;
 mod sandbox;
 mod setup;
+mod shared_wait;
 mod shim_group;
 mod snapshotter;
 mod spec;
@@ -184,6 +185,8 @@ struct Inner {
     choice: Arc<tokio::sync::Mutex<handlers::Choice>>,
     /// Triggers a health check.
     start_failed: Notify,
+    /// For attached clients.
+    exits: shared_wait::SharedWaits,
     /// See `Runtime::begin_power_off`.
     is_powering_off: AtomicBool,
     records: Arc<records::Records>,
@@ -232,6 +235,7 @@ impl Containerd {
                 image_dir: tokio::sync::OnceCell::new(),
                 choice: Arc::new(handlers::Choice { shim: config.shim, crun: false }.into()),
                 start_failed: Notify::new(),
+                exits: shared_wait::SharedWaits::default(),
                 is_powering_off: false.into(),
                 records: Arc::default(),
                 created: Mutex::default(),

@@ -36,7 +36,7 @@ pub fn count(sample: &mut Sample, lab: &Lab, node: &Node, plan: &Plan) -> Result
             Program::Skiff => ("skiff", POOLED, plan.memory_slack_kib),
             // Go lets its heap grow to twice the live data.
             Program::Containerd => ("containerd", GO_THREADS, 3 * plan.memory_slack_kib),
-            Program::Shim => ("shims", POOLED, plan.memory_slack_kib / 8),
+            Program::Shim => ("shims", POOLED, plan.memory_slack_kib / 16),
             Program::Other => continue,
         };
         let owner = format!("{}: {program}", node.name);
