@@ -309,6 +309,7 @@ mod tests {
         };
         let expired = issue([127, 0, 0, 1], 0);
         let misnamed = issue([192, 0, 2, 1], 3600);
+        // A certificate is valid through the last second of its period.
         tokio::time::sleep(Duration::from_millis(1100)).await;
         for (identity, is_retried) in [(expired, true), (misnamed, false)] {
             let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).expect("TLS");
