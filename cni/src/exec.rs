@@ -203,11 +203,12 @@ impl World {
         let controller = self.index(Space::Host, bridge)?;
         let object = format!("{link} to {bridge}");
         self.host.attach_port(port, alias, controller).map_err(kernel("attach port", &object))?;
-        if hairpin {
-            self.host.set_hairpin(port).map_err(kernel("set hairpin mode of", link))?;
-        }
         if isolated {
             self.host.set_isolated(port).map_err(kernel("isolate port", link))?;
+        }
+        // Last, because the node takes a port with hairpin mode as complete.
+        if hairpin {
+            self.host.set_hairpin(port).map_err(kernel("set hairpin mode of", link))?;
         }
         Ok(())
     }

@@ -190,6 +190,7 @@ pub fn plan(
     let mut operations = Vec::new();
     plan_bridge(conf, leases, links, &mut operations)?;
     plan_pair(conf, who, links, &mut operations);
+    plan_no_redirects(conf, who, &mut operations);
     plan_bandwidth(conf, who, &mut operations);
     plan_container(conf, who, leases, links, &mut operations);
     if conf.ip_masq {
@@ -353,6 +354,20 @@ fn plan_pair(conf: &BridgeConf, who: &Attachment, links: &Links, operations: &mu
     if conf.vlans.are_used() {
         operations.push(Operation::SetPortVlans { link: host, vlans: conf.vlans.clone() });
     }
+}
+
+/// The node routes between isolated pods. An ICMP redirect would send one straight to the other.
+fn plan_no_redirects(conf: &BridgeConf, who: &Attachment, operations: &mut Vec<Operation>) {
+    if !conf.port_isolation || conf.bridge != names::POD_BRIDGE {
+        return;
+    }
+    // A link sends redirects if its own setting or the one for all links says so. IPv6 always does.
+    let keys = [
+        (Space::Host, "net/ipv4/conf/all/send_redirects".to_owned()),
+        (Space::Host, format!("net/ipv4/conf/{}/send_redirects", conf.bridge)),
+        (Space::Container, format!("net/ipv6/conf/{}/accept_redirects", who.ifname)),
+    ];
+    operations.extend(keys.map(|(space, key)| Operation::SetSysctl { space, key, value: "0" }));
 }
 
 fn plan_bandwidth(conf: &BridgeConf, who: &Attachment, operations: &mut Vec<Operation>) {

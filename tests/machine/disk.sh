@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints a directory with the test machine's root disk, and builds it once.
 #
-#   disk.sh uml|qemu base|full|PACKAGE,...
+#   disk.sh uml|qemu base|full|fresh-RELEASE|PACKAGE,...
 #
 # For QEMU, the disk has Debian 13's own kernel, and the directory has a copy of it with its initial RAM disk.
 set -euo pipefail
@@ -10,14 +10,16 @@ set -euo pipefail
 
 engine=$1
 contents=$2
-packages=(systemd-sysv dbus udev kmod procps iproute2 apparmor containerd crun runc nftables iptables ca-certificates
-    binutils busybox-static curl e2fsprogs git iputils-ping ipvsadm nginx open-iscsi openssl postgresql-17 python3 wireguard-tools)
+release=trixie
+packages=(systemd-sysv dbus dbus-user-session udev kmod passwd procps iproute2 sudo curl uidmap slirp4netns apparmor)
+for_tests=(containerd crun runc nftables iptables ca-certificates binutils busybox-static e2fsprogs git iputils-ping ipvsadm nginx
+    open-iscsi openssl postgresql-17 python3 wireguard-tools)
 
 bootstrap() {
     local mirror
     mirror=$("$programs" mirror)
     mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --keyring="$keyring" --include="${packages[*]}" \
-        --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' "$@" trixie "$root" "$mirror"
+        --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' "$@" "$release" "$root" "$mirror"
 }
 
 # Debian 13 has containerd 1.7. Its package stays installed, because skiff's package depends on it.
@@ -77,10 +79,13 @@ prepare_installer() {
 build() {
     local hooks=()
     root=$work/root
-    echo "installing: Debian 13 into $out. This takes a few minutes, once."
-    [ "$contents" != full ] || prepare_installer
+    echo "installing: Debian $release into $out. This takes a few minutes, once."
+    case $contents in
+        full) prepare_installer ;;
+        fresh-*) hooks=(--skip=cleanup/apt --customize-hook="chroot $root apt-get install -qq --download-only $dependencies") ;;
+    esac
     bootstrap "${hooks[@]}"
-    upgrade_containerd
+    [[ $contents == fresh-* ]] || upgrade_containerd
     add_kernel
     configure
     mke2fs -q -t ext4 -d "$root" "$out/disk" 16G >/dev/null
@@ -94,11 +99,17 @@ else
     packages+=(linux-image-amd64)
 fi
 case $contents in
-    base) ;;
+    base) packages+=("${for_tests[@]}") ;;
+    fresh-*)
+        # What skiff's package depends on is only downloaded, so that apt installs it in the machine.
+        release=${contents#fresh-}
+        dependencies=$(sed -n 's/^Depends: [^,]*, //p' "$repository/deploy/package/deb.sh" | sed 's/ | [^,]*//g; s/,//g')
+        recipe+=$dependencies
+        ;;
     full)
-        packages+=(nodejs)
+        packages+=("${for_tests[@]}" nodejs)
         recipe+=$(sed -n '/^quick_test=/,/^peers=/p' "$repository/deploy/install.sh")
         ;;
-    *) packages+=("$contents") ;;
+    *) packages+=("${for_tests[@]}" "$contents") ;;
 esac
 cached "$engine-${contents//,/+}" "$recipe" build

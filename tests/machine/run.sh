@@ -20,6 +20,7 @@ parse_options() {
             --kernel-argument=*) kernel_arguments+=("${1#*=}") ;;
             --all-packages) contents=full ;;
             --packages=*) contents=${1#*=} ;;
+            --fresh=*) contents=fresh-${1#*=} ;;
             --share=*) paths+=("${1#*=}") ;;
             --results=*) results=$(realpath -m "${1#*=}") ;;
             --timeout=*) timeout_seconds=${1#*=} ;;

@@ -105,9 +105,12 @@ fn carry_out(netlink: &mut Netlink, change: &Change) -> io::Result<()> {
         Change::AddTunnel(tunnel) => netlink.add_tunnel(VXLAN_LINK, tunnel),
         Change::AddWireguard { mtu } => netlink.create_wireguard(WIREGUARD_LINK, *mtu),
         Change::AddBridge { mtu } => add_bridge(netlink, *mtu),
-        Change::AttachPort { alias, .. } => {
+        Change::AttachPort { alias, isolated, .. } => {
             let bridge = netlink.index(POD_BRIDGE)?;
             netlink.attach_port(link, alias, bridge)?;
+            if *isolated {
+                netlink.set_isolated(link)?;
+            }
             netlink.set_hairpin(link)
         }
         Change::SetMtu(_, mtu) => netlink.set_mtu(link, *mtu),

@@ -102,6 +102,8 @@ pub struct Node {
     pub cluster: Vec<Cidr>,
     /// Of new pods, and of the tunnel.
     pub mtu: u32,
+    /// Its pods' ports are isolated from each other, and it routes the packets between them.
+    pub routes_between_pods: bool,
 }
 
 impl Node {
@@ -160,6 +162,7 @@ pub(super) mod fixtures {
             pods: vec![cidr("10.42.0.0/24")],
             cluster: vec![cidr("10.42.0.0/16")],
             mtu: 1450,
+            routes_between_pods: false,
         }
     }
 

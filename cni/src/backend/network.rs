@@ -151,6 +151,7 @@ pub fn fail_closed(cluster: &[Cidr]) -> Result<(), CniError> {
         pods: Vec::new(),
         cluster: cluster.to_vec(),
         mtu: 0,
+        routes_between_pods: false,
     };
     // The table also covers policy routing. If it cannot be written, `sync` reports that.
     let _ = filter::write(filter::render(&node, &[]).as_deref(), |_| ());

@@ -45,6 +45,7 @@ pub enum Change {
     AttachPort {
         name: String,
         alias: String,
+        isolated: bool,
     },
     SetMtu(String, u32),
     SetUp(String),

@@ -35,9 +35,8 @@ pub fn of(requirement: Requirement, cause: &Cause, system: &System) -> String {
              xargs -n1 <cgroup.procs >init/cgroup.procs`, or use skiff's node image"
                 .to_owned()
         }
-        Cause::NotInUserNamespace => {
-            "run the node as the host's root, or in a virtual machine. Alternatively, \
-             --proxy-mode userspace makes Services work, but not NetworkPolicies"
+        Cause::PodsOnPlainBridge => {
+            "restart the node's container or local cluster. Pods that start then do not need it"
                 .to_owned()
         }
         Cause::Failed(_) => match requirement {

@@ -19,7 +19,7 @@ mod system;
 
 pub use list::{Impact, Requirement};
 pub use needs::{FilterTest, Need, Needs, PolicyTest, Rules, Tunnel};
-pub use probe::{Cause, find_program, has_br_netfilter, load_br_netfilter, search_path};
+pub use probe::{Cause, find_program, load_br_netfilter, routes_between_pods, search_path};
 
 use system::System;
 

@@ -20,6 +20,7 @@ use skiff_host::rtnetlink::{Netlink, PairEnd, Tunnel};
 use crate::{FilterTest, Needs, Requirement};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+const POD_BRIDGE: &str = "skiff0";
 const LINK: &str = "check0";
 const LINK_MAC: [u8; 6] = [2, 0, 0, 0, 0, 1];
 const LINK_MTU: u32 = 1400;
@@ -45,8 +46,8 @@ pub enum Cause {
     MountsDenied,
     #[error("this container's root cgroup has processes, and cannot pass controllers on")]
     ProcessesInRootCgroup,
-    #[error("the module is loaded, but this kernel does not support it in a user namespace")]
-    NotInUserNamespace,
+    #[error("not available in this user namespace, and some running pods depend on it")]
+    PodsOnPlainBridge,
     /// The error of the kernel or of a program.
     #[error("{0}")]
     Failed(String),
@@ -75,7 +76,7 @@ pub(crate) fn run(requirement: Requirement, needs: &Needs) -> Result<String, Cau
         }
         Requirement::Overlayfs => is_loaded(has_overlayfs()),
         Requirement::Mounts => mounts(),
-        Requirement::BrNetfilter => br_netfilter(),
+        Requirement::BrNetfilter => return br_netfilter(),
         Requirement::NetworkNamespaces => in_new_namespace(|| Ok(())),
         Requirement::Veth => link(create_veth),
         Requirement::Bridge => {
@@ -176,16 +177,35 @@ fn mounts() -> Result<(), Cause> {
     }
 }
 
-fn br_netfilter() -> Result<(), Cause> {
+fn br_netfilter() -> Result<String, Cause> {
     if has_br_netfilter() {
-        return Ok(());
+        return Ok(Requirement::BrNetfilter.name().to_owned());
     }
-    let id_map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
-    let is_host = id_map.split_whitespace().eq(["0", "0", "4294967295"]);
-    if !is_host && Path::new("/sys/module/br_netfilter").exists() {
-        return Err(Cause::NotInUserNamespace);
+    let id_map = fs::read_to_string("/proc/self/uid_map").map_err(|_| Cause::NoModule)?;
+    if id_map.split_whitespace().eq(["0", "0", "4294967295"]) {
+        return Err(Cause::NoModule);
     }
-    Err(Cause::NoModule)
+    if has_bridged_pods().map_err(failed)? {
+        return Err(Cause::PodsOnPlainBridge);
+    }
+    Ok("routes between pods, in place of br_netfilter".to_owned())
+}
+
+/// True if the node has to route the packets between its pods, so that netfilter sees them. A user
+/// namespace cannot load `br_netfilter`, and some kernels withhold it there.
+///
+/// Routed and bridged pods cannot be mixed: conntrack would see only one direction of their
+/// connections. So this is false while a bridged pod exists.
+pub fn routes_between_pods() -> bool {
+    !has_br_netfilter() && br_netfilter().is_ok()
+}
+
+fn has_bridged_pods() -> io::Result<bool> {
+    let links = Netlink::open()?.links()?;
+    let Some(bridge) = links.iter().find(|link| link.name == POD_BRIDGE) else { return Ok(false) };
+    let mut ports = links.iter().filter(|link| link.controller == Some(bridge.index));
+    // A new port gets hairpin mode last, so one without it may still become isolated.
+    Ok(ports.any(|port| port.hairpin == Some(true) && port.isolated == Some(false)))
 }
 
 fn is_loaded(found: bool) -> Result<(), Cause> {
@@ -197,7 +217,7 @@ fn has_overlayfs() -> bool {
     known.split_whitespace().any(|name| name == "overlay")
 }
 
-pub fn has_br_netfilter() -> bool {
+fn has_br_netfilter() -> bool {
     Path::new("/proc/sys/net/bridge/bridge-nf-call-iptables").exists()
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::{Value, json};
 use skiff_cni::addr::Cidr;
-use skiff_cni::backend::Backend;
+use skiff_cni::backend::{Backend, Node};
 use skiff_host::file::{self, Survives};
 
 use super::{Config, rules};
@@ -65,18 +65,18 @@ pub(super) fn prepare(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Writes the configuration for the node's ranges of pod addresses, one a family.
-pub(super) fn write(config: &Config, pods: &[Cidr], mtu: u32) -> anyhow::Result<()> {
+pub(super) fn write(config: &Config, node: &Node) -> anyhow::Result<()> {
     let paths = Paths::new(&config.data_dir);
     let cluster: Vec<String> = config.cluster_cidr.iter().map(|range| range.to_string()).collect();
     let ranges: Vec<Value> =
-        pods.iter().map(|pods| json!([{"subnet": pods.to_string()}])).collect();
-    let entry = json!({
+        node.pods.iter().map(|pods| json!([{"subnet": pods.to_string()}])).collect();
+    let mut entry = json!({
         "type": skiff_cni::PLUGIN_TYPE,
         "bridge": BRIDGE,
         "isDefaultGateway": true,
         // A Node that was deleted may come back with another range.
         "forceAddress": true,
-        "mtu": mtu,
+        "mtu": node.mtu,
         "hairpinMode": true,
         "ipMasq": true,
         "capabilities": {"portMappings": true, "ips": true, "bandwidth": true},
@@ -87,6 +87,10 @@ pub(super) fn write(config: &Config, pods: &[Cidr], mtu: u32) -> anyhow::Result<
             "dataDir": paths.leases,
         },
     });
+    if node.routes_between_pods {
+        entry["portIsolation"] = true.into();
+        entry["ipam"]["routes"] = node.pods.iter().flat_map(routes_through_gateway).collect();
+    }
     let path = conf_path(&config.data_dir);
     let stored = read_settled(&path);
     if stored.as_ref() == Some(&merge(stored.clone(), &entry)) {
@@ -97,6 +101,15 @@ pub(super) fn write(config: &Config, pods: &[Cidr], mtu: u32) -> anyhow::Result<
     let text = serde_json::to_string_pretty(&merge(read(&path), &entry))?;
     replace(&path, &text)
         .with_context(|| format!("write the pod network's configuration {}", path.display()))
+}
+
+/// The routes with which a pod sends everything to its gateway. The halves of the range win over
+/// the route to the whole range that comes with the pod's address. The half with the gateway is
+/// last: after it, IPv6 accepts no further route through that gateway.
+fn routes_through_gateway(pods: &Cidr) -> [Value; 3] {
+    let half = |address| Cidr::new(address, pods.prefix_len() + 1).truncated();
+    [Cidr::default_route(pods.addr()), half(pods.broadcast()), half(pods.network())]
+        .map(|destination| json!({"dst": destination.to_string()}))
 }
 
 /// Puts skiff's entry into a stored configuration, and keeps everything else.

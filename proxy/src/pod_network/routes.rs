@@ -235,10 +235,10 @@ fn apply(
         pods: own.peer.pods.clone(),
         cluster: cluster_cidr(config),
         mtu,
+        routes_between_pods: skiff_requirements::routes_between_pods(),
     };
-    let mut errors = Vec::from_iter(
-        conf::write(config, &node.pods, mtu).err().map(|error| format!("{error:#}")),
-    );
+    let mut errors =
+        Vec::from_iter(conf::write(config, &node).err().map(|error| format!("{error:#}")));
     let path = config.data_dir.join(KEY_FILE);
     let key = match backend {
         Backend::Wireguard => {

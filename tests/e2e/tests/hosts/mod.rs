@@ -4,6 +4,7 @@
 mod package;
 mod requirements;
 mod restricted;
+mod rootless;
 
 #[path = "../../../../lib/kit/tests/support/rerun.rs"]
 mod rerun;

@@ -145,7 +145,7 @@ fn check_names_what_a_container_lacks() {
         "echo 'profile no-nesting flags=(attach_disconnected) { capability, file, network, unix, \
          signal, mount, deny mount fstype=proc, }' | apparmor_parser --replace
          echo lxc >/run/systemd/container
-         modprobe br_netfilter",
+         modprobe -a br_netfilter veth",
     );
     let check = |wrapper: &[&str]| {
         let mut command = Command::new(wrapper[0]);
@@ -156,8 +156,15 @@ fn check_names_what_a_container_lacks() {
     let remount = r#"umount /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec "$@""#;
     let without_init = check(&["unshare", "--cgroup", "--mount", "sh", "-c", remount, "sh"]);
     assert_fails_with(&without_init, "root cgroup has processes");
-    let in_user_namespace = check(&["unshare", "--map-root-user", "--net"]);
-    assert_fails_with(&in_user_namespace, "does not support it in a user namespace");
+
+    // This kernel has no br_netfilter in a user namespace. An earlier version's pod is on the bridge.
+    let with_bridged_pod = r#"ip link add skiff0 type bridge
+        ip link add veth0 master skiff0 type veth
+        bridge link set dev veth0 hairpin on
+        exec "$@""#;
+    let upgraded =
+        check(&["unshare", "--map-root-user", "--net", "sh", "-ec", with_bridged_pod, "sh"]);
+    assert_fails_with(&upgraded, "some running pods depend on it");
 }
 
 #[test]

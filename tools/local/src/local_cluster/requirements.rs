@@ -3,15 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::statfs::{self, FUSE_SUPER_MAGIC, FsType, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC};
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
-use skiff_host::netns::on_new_thread;
 pub use skiff_requirements::search_path;
-use skiff_requirements::{
-    Cause, Needs, Requirement, find_program, how_to_install, load_br_netfilter,
-};
+use skiff_requirements::{Needs, Requirement, find_program, how_to_install, load_br_netfilter};
 
 /// Directories of the host that a node does not see at all.
 pub const HIDDEN: [&str; 3] = ["proc", "sys", "run"];
@@ -82,24 +78,14 @@ pub fn check(state_dir: &Path) -> Vec<Problem> {
             format!("{dir} is on overlayfs, so each container copies its image, which is slow");
         problems.push(Problem::warning(what, "set XDG_STATE_HOME to a directory on a volume"));
     }
+    // Another user's nodes are in a user namespace, where they do without the module.
     if geteuid().is_root() {
         load_br_netfilter();
-    }
-    if let Err(unmet) = Requirement::BrNetfilter.test(&needs) {
-        problems.push(Problem::warning(unmet.requirement.effect(), unmet.fix));
+        if let Err(unmet) = Requirement::BrNetfilter.test(&needs) {
+            problems.push(Problem::warning(unmet.requirement.effect(), unmet.fix));
+        }
     }
     problems
-}
-
-/// What the host has, but withholds from the cluster's user namespace. Call it in that namespace.
-pub fn in_user_namespace() -> Option<Problem> {
-    let test = || {
-        unshare(CloneFlags::CLONE_NEWNET)?;
-        Ok(Requirement::BrNetfilter.test(&Needs::default()))
-    };
-    let unmet = on_new_thread(test).ok()?.err()?;
-    let is_withheld = unmet.cause == Cause::NotInUserNamespace;
-    is_withheld.then(|| Problem::warning(unmet.requirement.effect(), unmet.fix))
 }
 
 /// The program's path, without symbolic links.

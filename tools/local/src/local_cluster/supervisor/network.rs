@@ -71,7 +71,6 @@ impl Switch {
             File::open("/proc/thread-self/ns/net")
         });
         let namespace = namespace.with_context(requirements::forbidden)?;
-        warnings.extend(requirements::in_user_namespace());
         let mut switch =
             Self { namespace, options: cluster.spec.options.clone(), uplink: None.into() };
         switch
