@@ -14,6 +14,7 @@
 //! the hardware address is derived from that, so the kernel learns nothing from packets.
 
 mod bridge;
+mod diverted;
 mod exec;
 mod filter;
 mod model;
@@ -21,6 +22,7 @@ mod network;
 mod plan;
 pub mod wireguard;
 
+pub use diverted::{Diverted, find_diverted};
 pub use exec::pod_mtu;
 pub use model::{Backend, IPV6_MIN_MTU, Node, Peer, VXLAN_LINK, WIREGUARD_LINK};
 pub use network::{Network, Outcome, fail_closed, remove};

@@ -189,7 +189,7 @@ impl Driver {
         }
         let fault = shorten(errors.join("; "));
         if before.as_ref().is_none_or(|(before, _)| *before != fault) {
-            tracing::warn!("cannot set up routes to other nodes, retrying: {fault}");
+            tracing::warn!("the pod network has a fault, retrying: {fault}");
         }
         let since = before.map_or_else(Instant::now, |(_, since)| since);
         self.fault = Some((fault, since));
@@ -250,7 +250,14 @@ fn apply(
             .map_err(|error| format!("remove {}: {error}", path.display())),
     };
     let key = key.map_err(|error| errors.push(error)).ok().flatten();
-    (network.sync(&node, peers, key.as_ref()), errors)
+    let outcome = network.sync(&node, peers, key.as_ref());
+    match backend::find_diverted(&node.cluster) {
+        Ok(found) => errors.extend(found.iter().map(|found| {
+            format!("{}. If a VPN does that, run as root: {}", found.summary(), found.command())
+        })),
+        Err(error) => errors.push(error.to_string()),
+    }
+    (outcome, errors)
 }
 
 /// Applies the latest patch to the Node's annotations, and records a new warning as an Event.

@@ -120,6 +120,7 @@ impl Triggers {
             Notification::Route { destination } => {
                 self.config.cluster_cidr.with(*destination).map(|_| SETTLE)
             }
+            Notification::PolicyRouting => Some(SETTLE_ROUTINE),
             Notification::Neighbour { link } => (self.vxlan == Some(*link)).then_some(SETTLE),
         }
     }

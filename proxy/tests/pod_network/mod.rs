@@ -207,6 +207,20 @@ fn a_fault_that_cannot_be_repaired_is_reported_until_it_ends() {
     eventually("the warning is removed", || one.warning().is_empty());
 }
 
+#[test]
+fn a_vpn_that_takes_the_packets_for_pods_is_reported_with_its_fix() {
+    let cluster = Cluster::new();
+    let [one, two] = pair(&cluster, Backend::Vxlan);
+    sh(&one.host, "ip link add vpn0 up type veth; ip route add default dev vpn0 table 52");
+    sh(&one.host, "ip route add throw 192.0.2.0/24 table 52; ip rule add priority 5270 lookup 52");
+    eventually("the Node has a warning", || one.warning().contains("its own pods to vpn0"));
+    let warning = one.warning();
+    let (_, fix) = warning.rsplit_once(": ").unwrap();
+    sh(&one.host, fix);
+    eventually("the warning is removed", || one.warning().is_empty());
+    two.wait_for(&one);
+}
+
 /// Sends packets of 1280 bytes between the pods, which no router may fragment in IPv6.
 fn full_size_packets_pass(from: &Node, to: &Node) {
     let receiver = udp(&to.pod, "[::]:9");

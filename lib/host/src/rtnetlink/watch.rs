@@ -1,4 +1,4 @@
-//! The kernel's notifications about links, addresses, routes and neighbours.
+//! The kernel's notifications about links, addresses, routes, routing rules and neighbours.
 //!
 //! Source: linux/rtnetlink.h. Only a few fields are read, because busy hosts send many notifications.
 
@@ -15,8 +15,10 @@ const LINK: u32 = 1;
 const NEIGHBOUR: u32 = 3;
 const IPV4_ADDRESS: u32 = 5;
 const IPV4_ROUTE: u32 = 7;
+const IPV4_RULE: u32 = 8;
 const IPV6_ADDRESS: u32 = 9;
 const IPV6_ROUTE: u32 = 11;
+const IPV6_RULE: u32 = 19;
 /// Larger than any datagram the kernel sends here.
 const DATAGRAM_BYTES: usize = 64 << 10;
 /// The sizes of `ifinfomsg`, `ifaddrmsg` and `rtmsg`.
@@ -40,6 +42,8 @@ pub enum Notification {
     Route {
         destination: IpAddr,
     },
+    /// A routing rule, or a route in a table that only such a rule selects.
+    PolicyRouting,
     /// Also an entry of a forwarding table.
     Neighbour {
         link: u32,
@@ -56,10 +60,10 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Subscribes to links, addresses and routes. Each new link gets IPv6 routes, so IPv6 is optional.
+    /// Subscribes to links, addresses, routes and rules. Each new link gets IPv6 routes, so IPv6 is optional.
     pub fn open(has_ipv6: bool) -> io::Result<Changes> {
-        let ipv6 = [IPV6_ADDRESS, IPV6_ROUTE].into_iter().filter(|_| has_ipv6);
-        Self::of_groups([LINK, IPV4_ADDRESS, IPV4_ROUTE].into_iter().chain(ipv6))
+        let ipv6 = [IPV6_ADDRESS, IPV6_ROUTE, IPV6_RULE].into_iter().filter(|_| has_ipv6);
+        Self::of_groups([LINK, IPV4_ADDRESS, IPV4_ROUTE, IPV4_RULE].into_iter().chain(ipv6))
     }
 
     /// The addresses and routes of one family instead.
@@ -125,7 +129,11 @@ fn parse(message: &Message) -> Option<Notification> {
             let address = ip(local.or(find(ADDRESS_HEADER_BYTES, libc::IFA_ADDRESS))?)?;
             Notification::Address { link, address, removed: message.kind == libc::RTM_DELADDR }
         }
+        libc::RTM_NEWRULE | libc::RTM_DELRULE => Notification::PolicyRouting,
         libc::RTM_NEWROUTE | libc::RTM_DELROUTE => {
+            if ![libc::RT_TABLE_MAIN, libc::RT_TABLE_LOCAL].contains(message.body.get(4)?) {
+                return Some(Notification::PolicyRouting);
+            }
             Notification::Route { destination: ip(find(ROUTE_HEADER_BYTES, libc::RTA_DST)?)? }
         }
         libc::RTM_NEWNEIGH | libc::RTM_DELNEIGH => Notification::Neighbour { link },

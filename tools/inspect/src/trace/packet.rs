@@ -14,6 +14,8 @@ use crate::fields::Reference;
 /// Addresses of nobody (RFC 5737 and 3849), for a client of whom nothing is known.
 pub const SOMEBODY: &str = "203.0.113.1";
 pub const SOMEBODY_IPV6: &str = "2001:db8::1";
+/// Of the built-in pod network.
+const POD_BRIDGE: &str = "skiff0";
 
 /// Who sends, and from which node.
 #[derive(Debug, Clone, Default)]
@@ -166,6 +168,10 @@ impl Leg {
             let key = &outcome.forwarding_off;
             return Some(format!("node {node} has IP forwarding disabled: set {key}=1 there"));
         }
+        if let Some(device) = self.diverted_to() {
+            let node = &self.endpoint.node;
+            return Some(format!("node {node} routes the packet to {device}, not to {POD_BRIDGE}"));
+        }
         if self.silent.is_some() {
             return self.silent.clone();
         }
@@ -179,6 +185,14 @@ impl Leg {
             ));
         }
         is_seen(protocol).then(|| self.deafness(protocol)).flatten()
+    }
+
+    /// Where the pod's own node sends the packet, if that is not the built-in network's bridge.
+    fn diverted_to(&self) -> Option<&str> {
+        self.pod().filter(|pod| pod.bridge == POD_BRIDGE)?;
+        let own = self.outcomes().filter(|(node, _)| *node == self.endpoint.node);
+        let mut routes = own.filter_map(|(_, outcome)| outcome.route.as_ref());
+        routes.find(|route| !route.local && route.device != POD_BRIDGE).map(|route| &*route.device)
     }
 
     /// Why nothing listens for the packet where it arrives.
@@ -468,6 +482,19 @@ mod tests {
             there: Some(NodeTraceStatus { pod: Some(traced), ..NodeTraceStatus::default() }),
             ..Leg::default()
         }
+    }
+
+    #[test]
+    fn a_route_that_leads_away_from_the_bridge_is_a_fault() {
+        let mut leg = Leg { node: "n1".into(), ..leg("web", &["0.0.0.0:8080"]) };
+        assert_eq!(leg.fault("TCP"), None);
+        leg.outcome.route = Some(TracedRoute { device: "vpn0".into(), ..TracedRoute::default() });
+        assert_eq!(
+            leg.fault("TCP").expect("a fault"),
+            "node n1 routes the packet to vpn0, not to skiff0"
+        );
+        leg.node = "n2".into();
+        assert_eq!(leg.fault("TCP"), None, "another node may reach n1 through a VPN");
     }
 
     #[test]
