@@ -33,6 +33,7 @@ const LINKED: [&str; 4] = ["etc", "mnt", "opt", "srv"];
 /// Entries of those directories that are the node's own.
 const OWN: [&str; 8] =
     ["skiff", "cni", "containerd", "kubernetes", "hostname", "hosts", "machine-id", "resolv.conf"];
+const SECURITY_FS: &str = "/sys/kernel/security";
 const NONE: Option<&str> = None;
 
 /// Runs in the cluster's directory and a new PID namespace.
@@ -147,6 +148,11 @@ fn mount_host() -> anyhow::Result<()> {
 fn mount_kernel(hierarchies: &[Hierarchy]) -> anyhow::Result<()> {
     mount_new("proc", "/proc", "")?;
     mount_new("sysfs", "/sys", "")?;
+    // The kubelet finds AppArmor there. A user namespace may read the profiles, but not load one.
+    let security = Path::new(OLD_ROOT).join(&SECURITY_FS[1..]);
+    if rootless::current().is_none() && security.join("apparmor").is_dir() {
+        bind(security, SECURITY_FS)?;
+    }
     mount_new("tmpfs", "/run", "mode=755")?;
     mount_new("tmpfs", "/dev/shm", "")?;
     // A pod with a user namespace can mount procfs only if the node has one without other mounts in it.
