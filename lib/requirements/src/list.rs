@@ -12,6 +12,7 @@ pub enum Requirement {
     MemoryController,
     PidsController,
     Overlayfs,
+    AppArmorParser,
     NetworkNamespaces,
     Veth,
     Bridge,
@@ -39,7 +40,7 @@ pub enum Impact {
 }
 
 impl Requirement {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Containerd,
         Self::Runc,
         Self::ExecutableDataDir,
@@ -50,6 +51,7 @@ impl Requirement {
         Self::MemoryController,
         Self::PidsController,
         Self::Overlayfs,
+        Self::AppArmorParser,
         Self::NetworkNamespaces,
         Self::Veth,
         Self::Bridge,
@@ -77,6 +79,7 @@ impl Requirement {
             Self::MemoryController => "memory cgroup controller",
             Self::PidsController => "pids cgroup controller",
             Self::Overlayfs => "overlayfs",
+            Self::AppArmorParser => "apparmor_parser",
             Self::NetworkNamespaces => "network namespaces",
             Self::Veth => "veth interfaces",
             Self::Bridge => "bridge interfaces",
@@ -106,6 +109,7 @@ impl Requirement {
             Self::MemoryController => "containers with a memory limit do not start",
             Self::PidsController => "the number of a pod's processes cannot be limited",
             Self::Overlayfs => "image layers are copied, which uses more disk space",
+            Self::AppArmorParser => "containers run without the default AppArmor profile",
             Self::NetworkNamespaces | Self::Veth | Self::Bridge => "pods get no network",
             Self::BrNetfilter => {
                 "Services and NetworkPolicies do not work between pods on the same node"
@@ -138,6 +142,7 @@ impl Requirement {
         match self {
             Self::Containerd => Some(("containerd", "containerd")),
             Self::Runc => Some(("runc", "runc")),
+            Self::AppArmorParser => Some(("apparmor_parser", "apparmor")),
             Self::Nft | Self::NftOrIptables => Some(("nft", "nftables")),
             Self::Iptables => Some(("iptables-restore", "iptables")),
             _ => None,

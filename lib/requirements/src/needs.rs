@@ -79,6 +79,7 @@ impl Needs {
             | Requirement::MemoryController
             | Requirement::PidsController
             | Requirement::Overlayfs
+            | Requirement::AppArmorParser
             | Requirement::NetworkNamespaces
             | Requirement::Veth
             | Requirement::BrNetfilter => self.runs_containers,
@@ -103,7 +104,7 @@ impl Needs {
 
     fn is_optional(&self, requirement: Requirement) -> bool {
         match requirement {
-            Requirement::Overlayfs => true,
+            Requirement::Overlayfs | Requirement::AppArmorParser => true,
             Requirement::PidsController => !self.limits_pids,
             // Another network plugin may use neither.
             Requirement::Veth | Requirement::BrNetfilter => !self.pod_network,

@@ -20,6 +20,7 @@ use skiff_host::rtnetlink::{Netlink, PairEnd, Tunnel};
 use crate::{FilterTest, Needs, Requirement};
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+const APPARMOR: &str = "/sys/kernel/security/apparmor";
 const POD_BRIDGE: &str = "skiff0";
 const LINK: &str = "check0";
 const LINK_MAC: [u8; 6] = [2, 0, 0, 0, 0, 1];
@@ -75,6 +76,8 @@ pub(crate) fn run(requirement: Requirement, needs: &Needs) -> Result<String, Cau
             openat2(AT_FDCWD, "/", OpenHow::new().flags(OFlag::O_PATH)).map(drop).map_err(failed)
         }
         Requirement::Overlayfs => is_loaded(has_overlayfs()),
+        Requirement::AppArmorParser if Path::new(APPARMOR).exists() => return program(requirement),
+        Requirement::AppArmorParser => return Ok("AppArmor is not enabled".to_owned()),
         Requirement::Mounts => mounts(),
         Requirement::BrNetfilter => return br_netfilter(),
         Requirement::NetworkNamespaces => in_new_namespace(|| Ok(())),

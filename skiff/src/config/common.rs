@@ -164,8 +164,13 @@ fn name(args: &MachineArgs, data_dir: &Path, faults: &mut Faults) -> String {
         return number.clone();
     }
     if !is_subdomain(&name) {
-        let why = "is not a valid DNS subdomain: use lowercase letters, digits, '-' and '.'";
-        faults.add("node-name", &name, why);
+        let mut why =
+            "is not a valid DNS subdomain: use lowercase letters, digits, '-' and '.'".to_owned();
+        if args.node_name.is_none() {
+            why += ". The default is the hostname: rename the host, pass --node-name, or set \
+                    node-name in /etc/skiff/config.yaml if you installed the package";
+        }
+        faults.add("node-name", &name, &why);
     }
     name
 }

@@ -145,6 +145,8 @@ pub(crate) fn caller_in(global: &Global, files: &Files) -> anyhow::Result<Caller
             files.shown(),
             match crate::program() {
                 "skiffctl" => "copy one from a server",
+                _ if std::path::Path::new(SERVICE_FLAGS).exists() =>
+                    "see `systemctl status skiff` if this host is a server, copy one from a server",
                 _ => "run `skiff cluster create`, start the server, copy one from a server",
             }
         ),
@@ -158,6 +160,9 @@ pub(crate) fn caller_in(global: &Global, files: &Files) -> anyhow::Result<Caller
     }
     Ok(found)
 }
+
+/// It exists where skiff is installed as a service.
+const SERVICE_FLAGS: &str = "/etc/skiff/service.env";
 
 /// The server's warnings so far.
 static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());

@@ -9,7 +9,10 @@ no_denials() { ! journalctl --dmesg --grep 'apparmor="DENIED"' --quiet --no-page
 
 if [ "$SKIFF_MACHINE_BOOT" -eq 1 ]; then
     step "installing the package"
+    printf '%s\n' EDITOR=vi 'export https_proxy="http://127.0.0.1:1"' >/etc/environment
     dpkg --install "$1"/skiff_*.deb
+    [ "$(cat /etc/skiff/proxy.env)" = 'https_proxy="http://127.0.0.1:1"' ]
+    [ "$(stat --format %a /etc/skiff/proxy.env)" = 600 ]
     skiff wait node/machine --for condition=Ready --timeout 5m
     step "running the demo"
     skiff demo

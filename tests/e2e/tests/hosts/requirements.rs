@@ -119,6 +119,31 @@ fn a_missing_br_netfilter_is_reported_by_a_node_that_stays_ready() {
     });
 }
 
+/// Runs skiff after a script, with a hostname, mounts and a network of its own.
+fn skiff_after(script: &str, arguments: &[&str]) -> Output {
+    let script = format!(r#"ip link set lo up; {script}; exec "$@""#);
+    let mut command = Command::new("unshare");
+    command.args(["--uts", "--mount", "--net", "sh", "-ec", &script, "sh"]).arg(binary());
+    command.args(arguments).env_remove("KUBECONFIG").output().expect("unshare starts")
+}
+
+#[test]
+fn check_fails_on_a_host_where_the_server_would_not_start() {
+    let dir = skiff_e2e::cluster::folder();
+    let check = ["check", "--node-ip=127.0.0.1", "--data-dir", dir.path().to_str().expect("UTF-8")];
+    let misnamed = skiff_after("echo lab_box >/proc/sys/kernel/hostname", &check);
+    assert_fails_with(&misnamed, "The default is the hostname");
+    let lan = "ip link add lan up type veth; ip address add 10.42.7.2/24 dev lan";
+    assert_fails_with(&skiff_after(lan, &check), "missing  unused pod and Service CIDRs");
+}
+
+#[test]
+fn the_client_points_to_a_service_that_has_not_started() {
+    let installed = "mount -t tmpfs none /etc; mkdir /etc/skiff; touch /etc/skiff/service.env; \
+                     export HOME=/etc";
+    assert_fails_with(&skiff_after(installed, &["status"]), "systemctl status skiff");
+}
+
 #[test]
 fn a_firewall_that_blocks_pods_is_reported_to_the_installer() {
     let mut cluster = Cluster::start("blocked");
@@ -156,6 +181,10 @@ fn check_names_what_a_container_lacks() {
     let remount = r#"umount /sys/fs/cgroup && mount -t cgroup2 none /sys/fs/cgroup && exec "$@""#;
     let without_init = check(&["unshare", "--cgroup", "--mount", "sh", "-c", remount, "sh"]);
     assert_fails_with(&without_init, "root cgroup has processes");
+
+    let hide_parser = r#"mv /usr/sbin/apparmor_parser /tmp && exec "$@""#;
+    let unconfined = text(&check(&["sh", "-c", hide_parser, "sh"]));
+    assert!(unconfined.contains("without the default AppArmor profile"), "{unconfined}");
 
     // This kernel has no br_netfilter in a user namespace. An earlier version's pod is on the bridge.
     let with_bridged_pod = r#"ip link add skiff0 type bridge

@@ -84,7 +84,9 @@ pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
             {
                 findings.extend(runtimes(runtime));
             }
-            findings.extend(address(node).into_iter().chain(firewalls(node)));
+            findings.extend(
+                address(node, &request).into_iter().chain(firewalls(node)).chain(routing(node)),
+            );
         }
         Err(why) => {
             findings.push(Finding::Missing("valid configuration".into(), format!("{why:#}")))
@@ -133,6 +135,19 @@ pub fn report(findings: &[Finding]) -> i32 {
     i32::from(missing > 0)
 }
 
+fn routing(config: &Node) -> Vec<Finding> {
+    let ranges = config.firewall.cluster_cidr.iter();
+    let ranges = ranges.map(|range| skiff_cni::addr::Cidr::new(range.base(), range.prefix()));
+    let missing = |found: &skiff_cni::backend::Diverted| {
+        let fix = format!("if a VPN does that, run as root, and at each boot: {}", found.command());
+        Finding::Missing(format!("a route to pods: {}", found.summary()), fix)
+    };
+    match skiff_cni::backend::find_diverted(&ranges.collect::<Vec<_>>()) {
+        Ok(found) => found.iter().map(missing).collect(),
+        Err(error) => vec![Finding::Warning("routes were not checked".into(), error.to_string())],
+    }
+}
+
 /// Blocked pod traffic fails the check. Closed ports only warn, because a single node may not need them.
 fn firewalls(config: &Node) -> Vec<Finding> {
     let not_checked = |why| vec![Finding::Warning("the firewall was not checked".into(), why)];
@@ -175,7 +190,7 @@ fn firewalls(config: &Node) -> Vec<Finding> {
 }
 
 /// The one by which others would know this machine, and whether the cluster's networks leave its own alone.
-fn address(node: &Node) -> Vec<Finding> {
+fn address(node: &Node, request: &Request) -> Vec<Finding> {
     let what = |source| format!("node IP {} ({source})", node.ip);
     let address = match &node.ip_source {
         Err(why) => Finding::Missing("node IP".into(), why.to_string()),
@@ -186,8 +201,14 @@ fn address(node: &Node) -> Vec<Finding> {
         ),
         Ok(source) => Finding::Good(what(source)),
     };
+    // Any other node may have got other ranges from its server, or from flags that this command lacks.
+    let is_new_cluster = request.servers.is_empty()
+        && pod_network::conf::stored_cluster_cidr(&request.data_dir).is_none();
     let routes = match node.pod_network.iter().try_for_each(pod_network::check_routes) {
         Ok(()) => Finding::Good("no host network is inside the pod and Service CIDRs".into()),
+        Err(why) if is_new_cluster => {
+            Finding::Missing("unused pod and Service CIDRs".into(), why.to_string())
+        }
         Err(why) => Finding::Warning("CIDR conflict".into(), why.to_string()),
     };
     vec![address, routes]

@@ -84,6 +84,9 @@ fn pull_fix(reason: &str, message: &str) -> &'static str {
             "Correct the image's name or tag, or push the image."
         }
         _ if has(&["certificate", "http response to https"]) => TRUST_REGISTRY,
-        _ => "Check the image's name, and that the node can reach the registry.",
+        _ => {
+            "Check the image's name, and that the node can reach the registry. \
+             If it needs a proxy, set HTTPS_PROXY in its /etc/skiff/proxy.env and restart skiff."
+        }
     }
 }
