@@ -23,7 +23,7 @@ ip link set eth0 up
 ip address add 10.0.2.15/24 dev eth0
 ip route add default via 10.0.2.2
 
-echo "starting skiff on $(uname -m)"
+echo "starting skiff on $(uname -m), Linux $(uname -r)"
 skiff-entrypoint server >/var/log/skiff.log 2>&1 &
 timeout 300 sh -c 'until skiff wait node vm --for condition=Ready 2>/dev/null; do sleep 1; done'
 kubectl get nodes -o wide -L kubernetes.io/arch

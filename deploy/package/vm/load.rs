@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const INGRESS: &str = "10.0.2.15:80";
+const INGRESS: &str = "198.19.255.2:80";
 const SERVICE: &str = "10.43.7.7:80";
 const QUERY: &[u8] =
     b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03web\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";

@@ -8,7 +8,7 @@ export DEBIAN_FRONTEND=noninteractive
 step() { printf '\n==> %s (%d s)\n' "$1" "$SECONDS"; }
 apt() { apt-get -y -qq --no-install-recommends -o Dpkg::Use-Pty=0 "$@"; }
 eventually() { for _ in $(seq 120); do "$@" >/dev/null 2>&1 && return; sleep 1; done; "$@"; }
-get() { curl --fail --silent --show-error --max-time 10 --header "Host: $1" http://10.0.2.15/; }
+get() { curl --fail --silent --show-error --max-time 10 --header "Host: $1" http://198.19.255.2/; }
 containers() {
     skiff --namespace demo get pods -o 'jsonpath={..uid} {..containerID} {..restartCount}'
     pgrep -f 'containerd-shim.*/run/skiff'
@@ -19,7 +19,7 @@ purge() {
     apt purge skiff
     local left
     left=$(
-        find / /run -xdev -name '*skiff*' -not -path '/opt/*' -not -path '/var/log/journal/*'
+        find / /run -xdev -name '*skiff*' -not -path '/opt/*' -not -path '/var/log/journal/*' -not -path "$XDG_CACHE_HOME/*"
         find /sys/fs/cgroup -name '*skiff*' -o -name 'kubepods*'
         find /var/log -name pods -o -name containers
         { cat /proc/mounts; ip -o link; ip netns; nft list ruleset; } | grep -iE 'skiff|veth|cni' || true

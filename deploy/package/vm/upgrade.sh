@@ -3,7 +3,8 @@
 set -Eeuo pipefail
 trap 'echo "FAILED at line $LINENO: $BASH_COMMAND"; journalctl --unit skiff --lines 30 --no-pager --output cat' ERR
 export DEBIAN_FRONTEND=noninteractive
-read -r rate modes </opt/settings
+rate=${SKIFF_RATE:-1000}
+modes=${SKIFF_PROXY_MODES:-auto}
 
 step() { printf '\n==> %s (%d s)\n' "$1" "$SECONDS"; }
 apt() { apt-get -y -qq --no-install-recommends -o Dpkg::Use-Pty=0 "$@"; }
