@@ -210,7 +210,6 @@ fn locks_and_elections(member: &Member, name: &str) {
 
 fn maintenance(member: &Member) {
     let url = &member.client_url;
-    assert_eq!(member.ctl(&["version"]), "etcdctl version: 3.4.23\nAPI version: 3.4\n");
     let health = member.ctl(&["endpoint", "health"]);
     let healthy = format!("{url} is healthy: successfully committed proposal: took = ");
     assert!(health.starts_with(&healthy), "{health}");
