@@ -30,7 +30,7 @@ boot_uml() {
     mount --bind -o ro "$program" "$work/linux"
     mount --bind -o ro "$disk" "$work/base"
     HOME=/tmp TMPDIR=/tmp chroot "$work" /linux "mem=${memory}M" "ncpus=$cpus" seccomp=on ubd0=/changes,/base/disk root=/dev/ubda \
-        con=null con0=null,fd:1 "${kernel_arguments[@]}" || true
+        hostfs=/share con=null con0=null,fd:1 "${kernel_arguments[@]}" || true
 }
 
 boot_qemu() {

@@ -38,9 +38,9 @@ add_kernel() {
 }
 
 configure() {
-    local mount='mount -t hostfs -o hostfs=/share none /mnt' unit
+    local mount='mount -t hostfs none /mnt' unit
     [ "$engine" = uml ] || mount='mount -t 9p -o trans=virtio,msize=524288,cache=mmap share /mnt'
-    printf '%s\n' '[Unit]' Wants=network-online.target After=multi-user.target network-online.target FailureAction=poweroff \
+    printf '%s\n' '[Unit]' Wants=network-online.target 'After=multi-user.target network-online.target' FailureAction=poweroff \
         '[Service]' "ExecStart=/bin/sh -c '$mount && exec /mnt/guest.sh'" TasksMax=infinity OOMPolicy=continue \
         '[Install]' WantedBy=multi-user.target >"$root/etc/systemd/system/test.service"
 
@@ -104,6 +104,8 @@ case $contents in
         # What skiff's package depends on is only downloaded, so that apt installs it in the machine.
         release=${contents#fresh-}
         dependencies=$(sed -n 's/^Depends: [^,]*, //p' "$repository/deploy/package/deb.sh" | sed 's/ | [^,]*//g; s/,//g')
+        # The installer of version 0.1.0 needs these too.
+        dependencies+=" iptables conntrack"
         recipe+=$dependencies
         ;;
     full)

@@ -22,7 +22,7 @@ purge() {
         find / /run -xdev -name '*skiff*' -not -path '/opt/*' -not -path '/var/log/journal/*' -not -path "$XDG_CACHE_HOME/*"
         find /sys/fs/cgroup -name '*skiff*' -o -name 'kubepods*'
         find /var/log -name pods -o -name containers
-        { cat /proc/mounts; ip -o link; ip netns; nft list ruleset; } | grep -iE 'skiff|veth|cni' || true
+        { cat /proc/mounts; ip -o link; ip netns; nft list ruleset; } | grep -v /var/lib/test-machine/ | grep -iE 'skiff|veth|cni' || true
         pgrep -af '/run/skiff|/hello|httpd' || true
     )
     [ -z "$left" ] || { echo "left behind: $left"; false; }
