@@ -36,6 +36,7 @@ mod repair;
 pub mod reply;
 pub mod request;
 mod restore;
+pub mod routing;
 mod source_check;
 pub mod tc;
 mod verb;

@@ -7,8 +7,9 @@ use crate::addr::{Cidr, previous};
 use crate::error::CniError;
 use crate::exec::kernel;
 use crate::names::POD_BRIDGE;
+use crate::routing::{first_rule_priority, forwards_to};
 
-/// Below the rules of Tailscale and wg-quick, so that it is evaluated before them.
+/// Below the rules of Tailscale and wg-quick, so that it comes first even if they start later.
 const RULE_PRIORITY: u32 = 100;
 
 /// The host does not send the packets for its own pods to their bridge.
@@ -18,6 +19,8 @@ pub struct Diverted {
     cluster: Cidr,
     /// Where the packets go. `None` if a rule rejects them.
     link: Option<String>,
+    /// A priority that comes before the host's rules.
+    priority: u32,
 }
 
 impl Diverted {
@@ -31,7 +34,7 @@ impl Diverted {
     /// It has no effect on a more specific route in the main table.
     pub fn command(&self) -> String {
         let family = if self.cluster.is_ipv4() { "" } else { " -6" };
-        format!("ip{family} rule add to {} lookup main priority {RULE_PRIORITY}", self.cluster)
+        format!("ip{family} rule add to {} lookup main priority {}", self.cluster, self.priority)
     }
 }
 
@@ -55,13 +58,24 @@ fn find(netlink: &mut Netlink, cluster: &[Cidr]) -> std::io::Result<Vec<Diverted
         else {
             continue;
         };
-        // The last address is the least likely to have a route of its own.
-        let link = match netlink.route_to(previous(own.dst.broadcast())) {
-            Ok(route) if route.link == bridge.index || route.is_local => continue,
-            Ok(route) => links.iter().find(|link| link.index == route.link),
+        // The last addresses are the least likely to have routes of their own.
+        let pod = previous(own.dst.broadcast());
+        let output = match netlink.route_to(pod) {
+            Ok(route) if route.is_local => continue,
+            // A rule may match only what pods send.
+            Ok(route) if route.link == bridge.index => {
+                forwards_to(bridge.index, previous(pod), pod).or(Some(bridge.index))
+            }
+            Ok(route) => Some(route.link),
             Err(_) => None,
         };
-        found.push(Diverted { cluster, link: link.map(|link| link.name.clone()) });
+        if output == Some(bridge.index) {
+            continue;
+        }
+        let link = links.iter().find(|link| Some(link.index) == output);
+        let first = first_rule_priority(cluster.is_ipv4())?;
+        let priority = first.map_or(RULE_PRIORITY, |first| RULE_PRIORITY.min(first - 1));
+        found.push(Diverted { cluster, link: link.map(|link| link.name.clone()), priority });
     }
     Ok(found)
 }

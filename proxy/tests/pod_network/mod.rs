@@ -212,13 +212,17 @@ fn a_vpn_that_takes_the_packets_for_pods_is_reported_with_its_fix() {
     let cluster = Cluster::new();
     let [one, two] = pair(&cluster, Backend::Vxlan);
     sh(&one.host, "ip link add vpn0 up type veth; ip route add default dev vpn0 table 52");
-    sh(&one.host, "ip route add throw 192.0.2.0/24 table 52; ip rule add priority 5270 lookup 52");
-    eventually("the Node has a warning", || one.warning().contains("its own pods to vpn0"));
-    let warning = one.warning();
-    let (_, fix) = warning.rsplit_once(": ").unwrap();
-    sh(&one.host, fix);
-    eventually("the warning is removed", || one.warning().is_empty());
-    two.wait_for(&one);
+    sh(&one.host, "ip route add throw 192.0.2.0/24 table 52");
+    for rule in ["priority 5270", "priority 50 from 10.42.0.0/16", "priority 200 iif skiff0"] {
+        sh(&one.host, &format!("ip rule add {rule} lookup 52"));
+        eventually(rule, || one.warning().contains("its own pods to vpn0"));
+        let warning = one.warning();
+        let (_, fix) = warning.rsplit_once(": ").unwrap();
+        sh(&one.host, fix);
+        eventually("the warning is removed", || one.warning().is_empty());
+        two.wait_for(&one);
+        sh(&one.host, &format!("ip rule delete {rule}; {}", fix.replace("add", "delete")));
+    }
 }
 
 /// Sends packets of 1280 bytes between the pods, which no router may fragment in IPv6.

@@ -24,6 +24,18 @@ pub fn route(to: IpAddr) -> io::Result<TracedRoute> {
     })
 }
 
+/// The link to which the node forwards a packet between two of its pods. A routing rule may select
+/// another one than for the node's own packets.
+pub fn between_pods(from: IpAddr, to: IpAddr) -> Option<String> {
+    let mut netlink = Netlink::open().ok()?;
+    let bridge = netlink.index(skiff_cni::names::POD_BRIDGE).ok()?;
+    let mut is_pod = |address| netlink.route_to(address).is_ok_and(|route| route.link == bridge);
+    if !is_pod(from) || !is_pod(to) {
+        return None;
+    }
+    skiff_cni::routing::forwards_to(bridge, from, to).map(name_of)
+}
+
 fn name_of(index: u32) -> String {
     nix::net::if_::if_indextoname(index).unwrap_or_default().to_string_lossy().into_owned()
 }

@@ -245,6 +245,13 @@ fn go_on(
     outcome.route = link::route(target.ip())
         .map_err(|why| unknown.push(format!("cannot look up the route to {}: {why}", target.ip())))
         .ok();
+    // The bridge passes on a packet that no rule has changed.
+    if outcome.verdict == "endpoint"
+        && let Some(route) = &mut outcome.route
+        && let Some(device) = link::between_pods(packet.source, target.ip())
+    {
+        route.device = device;
+    }
     if let Some(route) = outcome.route.as_mut().filter(|route| route.local)
         && packet.protocol != Protocol::Sctp
     {

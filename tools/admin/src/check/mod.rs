@@ -139,7 +139,8 @@ fn routing(config: &Node) -> Vec<Finding> {
     let ranges = config.firewall.cluster_cidr.iter();
     let ranges = ranges.map(|range| skiff_cni::addr::Cidr::new(range.base(), range.prefix()));
     let missing = |found: &skiff_cni::backend::Diverted| {
-        let fix = format!("if a VPN does that, run as root, and at each boot: {}", found.command());
+        let fix =
+            format!("if a VPN does that, run as root, also after each boot: {}", found.command());
         Finding::Missing(format!("a route to pods: {}", found.summary()), fix)
     };
     match skiff_cni::backend::find_diverted(&ranges.collect::<Vec<_>>()) {

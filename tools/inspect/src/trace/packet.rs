@@ -168,9 +168,9 @@ impl Leg {
             let key = &outcome.forwarding_off;
             return Some(format!("node {node} has IP forwarding disabled: set {key}=1 there"));
         }
-        if let Some(device) = self.diverted_to() {
+        if let Some(fault) = self.misrouted() {
             let node = &self.endpoint.node;
-            return Some(format!("node {node} routes the packet to {device}, not to {POD_BRIDGE}"));
+            return Some(format!("node {node} {fault}; skiff check on that node shows the fix"));
         }
         if self.silent.is_some() {
             return self.silent.clone();
@@ -187,12 +187,17 @@ impl Leg {
         is_seen(protocol).then(|| self.deafness(protocol)).flatten()
     }
 
-    /// Where the pod's own node sends the packet, if that is not the built-in network's bridge.
-    fn diverted_to(&self) -> Option<&str> {
+    /// What the pod's own node does with the packet, unless it sends it to the built-in network's bridge.
+    fn misrouted(&self) -> Option<String> {
         self.pod().filter(|pod| pod.bridge == POD_BRIDGE)?;
-        let own = self.outcomes().filter(|(node, _)| *node == self.endpoint.node);
-        let mut routes = own.filter_map(|(_, outcome)| outcome.route.as_ref());
-        routes.find(|route| !route.local && route.device != POD_BRIDGE).map(|route| &*route.device)
+        let mut own = self.outcomes().filter(|(node, _)| *node == self.endpoint.node);
+        own.find_map(|(_, outcome)| match &outcome.route {
+            Some(route) if route.local || route.device == POD_BRIDGE => None,
+            Some(route) => {
+                Some(format!("routes the packet to {}, not to {POD_BRIDGE}", route.device))
+            }
+            None => (outcome.verdict == "endpoint").then(|| "has no route to its pod".to_owned()),
+        })
     }
 
     /// Why nothing listens for the packet where it arrives.
@@ -489,10 +494,10 @@ mod tests {
         let mut leg = Leg { node: "n1".into(), ..leg("web", &["0.0.0.0:8080"]) };
         assert_eq!(leg.fault("TCP"), None);
         leg.outcome.route = Some(TracedRoute { device: "vpn0".into(), ..TracedRoute::default() });
-        assert_eq!(
-            leg.fault("TCP").expect("a fault"),
-            "node n1 routes the packet to vpn0, not to skiff0"
-        );
+        let fault = leg.fault("TCP").expect("a fault");
+        assert!(fault.starts_with("node n1 routes the packet to vpn0, not to skiff0"), "{fault}");
+        leg.outcome.route = None;
+        assert!(leg.fault("TCP").is_some_and(|fault| fault.contains("has no route to its pod")));
         leg.node = "n2".into();
         assert_eq!(leg.fault("TCP"), None, "another node may reach n1 through a VPN");
     }

@@ -127,7 +127,7 @@ impl To {
         match kind {
             "svc" | "service" | "services" => Ok(Self::Service { name, port: port.to_owned() }),
             "po" | "pod" | "pods" => {
-                let port = port.parse();
+                let port = port.parse().ok();
                 let port = port
                     .with_context(|| format!("a port is required, as in pod/{}:8080", name.name))?;
                 Ok(Self::Pod { name, port })
