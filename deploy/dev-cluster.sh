@@ -69,7 +69,8 @@ legacy_created() { # PATH
 # True if an earlier release's ./dev up created the cluster in /var/lib/skiff, and no other server has used it since.
 legacy_owns_data() {
     [ -e "$state/server.exe" ] && legacy_created "$default_data/store" || return 1
-    [ ! -e /etc/systemd/system/skiff.service ] && [ ! -e /lib/systemd/system/skiff.service ] || return 1
+    [ ! -e /etc/systemd/system/skiff.service ] && [ ! -e /lib/systemd/system/skiff.service ] &&
+        [ ! -e /usr/lib/systemd/system/skiff.service ] || return 1
     # Every server points this link to its own binary.
     [ "$(readlink "$default_data/cni/bin/skiff-bridge")" = "$(cat "$state/server.exe")" ]
 }

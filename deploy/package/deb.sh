@@ -23,9 +23,9 @@ put usr/share/skiff/apparmor <"$package_dir/apparmor"
 put etc/skiff/config.yaml 600 <"$package_dir/config.yaml"
 sed -e '/^#/d' -e 's|/usr/local/bin/|/usr/bin/|' -e '/^Description=/a Documentation=man:skiff(1)' \
     -e 's|^EnvironmentFile=/|Environment=SKIFF_ARGS=server SKIFF_CONFIG_FILE=/etc/skiff/config.yaml\nEnvironmentFile=-/|' \
-    "$repository/deploy/systemd/skiff.service" | put lib/systemd/system/skiff.service
+    "$repository/deploy/systemd/skiff.service" | put usr/lib/systemd/system/skiff.service
 sed -e '/^#/d' -e 's|/usr/local/bin/|/usr/bin/|' -e '/^Description=/a Documentation=man:skiff(1)' \
-    "$repository/deploy/systemd/skiff-shutdown.service" | put lib/systemd/system/skiff-shutdown.service
+    "$repository/deploy/systemd/skiff-shutdown.service" | put usr/lib/systemd/system/skiff-shutdown.service
 printf 'overlay\nbr_netfilter\n' | put usr/lib/modules-load.d/skiff.conf
 completion bash | put usr/share/bash-completion/completions/skiff
 completion fish | put usr/share/fish/vendor_completions.d/skiff.fish
@@ -47,7 +47,7 @@ skiff ($version) unstable; urgency=medium
 END
 
 size=$(du -sk --apparent-size "$root" | cut -f1)
-checksums=$(cd "$root" && find lib usr -type f | sort | xargs md5sum)
+checksums=$(cd "$root" && find usr -type f | sort | xargs md5sum)
 libraries="libc6 (>= $(glibc_of "$binary"))"
 [[ $(readelf --dynamic "$binary") != *libgcc_s* ]] || libraries+=", libgcc-s1"
 put DEBIAN/md5sums <<<"$checksums"
