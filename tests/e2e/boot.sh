@@ -22,17 +22,25 @@ if [ ! -d "$disk/etc" ]; then
 fi
 
 # Control groups of its own, so that it sees nothing above them.
-for tree in /sys/fs/cgroup /sys/fs/cgroup/*; do
+trees=(/sys/fs/cgroup/*)
+if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+    trees=(/sys/fs/cgroup)
+    echo +cpu +memory +pids >/sys/fs/cgroup/cgroup.subtree_control
+fi
+groups=()
+for tree in "${trees[@]}"; do
     [ -e "$tree/cgroup.procs" ] || continue
     mkdir -p "$tree/$group"
     for file in cpuset.cpus cpuset.mems; do
         [ ! -e "$tree/$file" ] || cat "$tree/$file" >"$tree/$group/$file"
     done
-    echo $$ >"$tree/$group/cgroup.procs"
+    groups+=("$tree/$group")
 done
 
+# Only the first process joins them. With cgroup v2, its waiting parent would keep the group from passing controllers on.
+join='for group in $0; do echo $$ >"$group/cgroup.procs"; done; exec unshare --cgroup -- "$@"'
 exec nsenter --net="/run/netns/$netns" -- \
-    unshare --mount --pid --uts --ipc --cgroup --fork --kill-child --propagation private -- bash -euc '
+    unshare --mount --pid --uts --ipc --fork --kill-child --propagation private -- bash -euc "$join" "${groups[*]}" bash -euc '
     disk=$1 name=$2 root=$1/root
     hostname "$name"
     mount -t tmpfs -o mode=755 tmpfs "$root"

@@ -78,6 +78,10 @@ impl Booted {
     /// A command on the host.
     pub fn command(&self, program: &str) -> Option<Command> {
         let init = first_child(self.process.as_ref()?.id())?;
+        // Until then, it has this machine's root directory, and a command would reach this machine's systemd.
+        if std::fs::read_to_string(format!("/proc/{init}/comm")).ok()? != "systemd\n" {
+            return None;
+        }
         let mut command = Command::new("nsenter");
         command.args(["-t", &init, "-m", "-p", "-u", "-i", "-C", "-n", "-r", "-w", "--", program]);
         command.stdin(Stdio::null());
