@@ -188,8 +188,8 @@ fn check_names_what_a_container_lacks() {
 
     // This kernel has no br_netfilter in a user namespace. An earlier version's pod is on the bridge.
     let with_bridged_pod = r#"ip link add skiff0 type bridge
-        ip link add veth0 master skiff0 type veth
-        bridge link set dev veth0 hairpin on
+        ip link add port0 master skiff0 type veth
+        bridge link set dev port0 hairpin on
         exec "$@""#;
     let upgraded =
         check(&["unshare", "--map-root-user", "--net", "sh", "-ec", with_bridged_pod, "sh"]);
