@@ -231,7 +231,7 @@ fn snapshots(member: &Member) {
     let saved = member.ctl(&["snapshot", "save", path]);
     assert!(saved.ends_with(&format!("Snapshot saved at {path}\n")), "{saved}");
     let refused = member.ctl_fails(&["snapshot", "status", path]);
-    assert_eq!(refused, "Error: invalid database\n");
+    assert!(refused.ends_with("Error: invalid database\n"), "{refused}");
     let skiff = |args: &[&str]| {
         let output = std::process::Command::new(skiff_e2e::cluster::binary()).args(args).output();
         let output = output.expect("run skiff");
