@@ -15,7 +15,8 @@ const RULE_PRIORITY: u16 = 6;
 /// The index of the link to which the host forwards a packet that arrives on the link `input`. It
 /// is `None` if the kernel does not forward it, as when forwarding is off.
 pub fn forwards_to(input: u32, source: IpAddr, destination: IpAddr) -> Option<u32> {
-    let (source, destination) = (octets(source), octets(destination));
+    let source = octets(source);
+    let destination = octets(destination);
     let mut header = header(destination.len() == 4);
     // The lengths of the destination's and the source's prefix.
     header[1..3].fill(8 * destination.len() as u8);

@@ -68,7 +68,8 @@ pub fn changes(found: &Bridge, node: &Node, has_peers: bool) -> Vec<Change> {
         }
         let is_attached = bridge.is_some_and(|bridge| port.controller == Some(bridge.index));
         if !is_attached || !port.up || port.hairpin == Some(false) {
-            let (name, alias) = (port.name.clone(), port.alias.clone().unwrap_or_default());
+            let name = port.name.clone();
+            let alias = port.alias.clone().unwrap_or_default();
             changes.push(Change::AttachPort { name, alias, isolated: node.routes_between_pods });
         }
     }

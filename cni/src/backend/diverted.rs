@@ -9,7 +9,8 @@ use crate::exec::kernel;
 use crate::names::POD_BRIDGE;
 use crate::routing::{first_rule_priority, forwards_to};
 
-/// Below the rules of Tailscale and wg-quick, so that it comes first even if they start later.
+/// Comes before Tailscale's rules, which have fixed priorities. wg-quick puts its rules in front of
+/// those that exist when it starts.
 const RULE_PRIORITY: u32 = 100;
 
 /// The host does not send the packets for its own pods to their bridge.
