@@ -16,8 +16,9 @@ pub fn sample(lab: &Lab, plan: &Plan) -> Result<Sample, String> {
     let mut sample = Sample::default();
     for node in lab.nodes() {
         processes::count(&mut sample, lab, node, plan)?;
-        files::count(&mut sample, node);
+        // Before the files: containerd 2 creates one when its `ctr` first connects.
         host::count(&mut sample, node)?;
+        files::count(&mut sample, node);
     }
     api::count(&mut sample, lab)?;
     store::count(&mut sample, lab)?;
