@@ -7,6 +7,15 @@ use super::references::join;
 use super::{Cause, Facts, Finding};
 use crate::fields::{items, name, namespace, text};
 
+/// crun's errors for a program that it cannot start, each with the words that runc has for it.
+const CRUN_ERRORS: [(&str, &str); 4] = [
+    ("exists but it is not executable", "permission denied"),
+    ("is not a regular file: Operation not permitted", "is a directory"),
+    // Version 1.14 and earlier ones do not name the program.
+    ("open executable: Permission denied", "permission denied"),
+    ("open executable: Operation not permitted", "is a directory"),
+];
+
 struct Context<'a> {
     facts: Facts<'a>,
     pod: &'a Value,
@@ -81,7 +90,15 @@ impl<'a> Context<'a> {
         Some(cause.at(self.pod, summary).fix(fix))
     }
 
+    fn translate_crun_error(&self, line: &str) -> Option<String> {
+        let (_, words) = CRUN_ERRORS.iter().find(|(error, _)| line.contains(error))?;
+        let program = paths(line).next().unwrap_or(text(&self.container["command"][0], &[]));
+        Some(format!("{program}: {words}"))
+    }
+
     fn explain(&self, line: &str) -> Option<Finding> {
+        let translated = self.translate_crun_error(line);
+        let line = translated.as_deref().unwrap_or(line);
         let lower = line.to_lowercase();
         let has = |words: &[&str]| words.iter().any(|word| lower.contains(word));
         if has(&["read-only file system", "erofs"]) {

@@ -545,3 +545,33 @@ fn a_local_cluster_explains_what_its_containers_cannot_do() {
         json!({"terminated": {"exitCode": 1, "message": "bad address host.docker.internal"}});
     assert!(advise(env, crash).contains("`skiff cluster port add --name dev --host 5432`"));
 }
+
+#[test]
+fn a_program_that_cannot_start_has_the_same_cause_with_runc_and_crun() {
+    let failed = |program: &str, error: &str| {
+        let mounts = json!([{"name": "v", "mountPath": "/v"}]);
+        let mut pod = unready_pod(json!({"command": [program], "volumeMounts": mounts}), json!({}));
+        pod["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+        let message = format!("OCI runtime create failed: {error}");
+        let end = json!({"reason": "StartError", "exitCode": 128, "message": message});
+        pod["status"]["containerStatuses"][0]["state"] = json!({"terminated": end});
+        pod
+    };
+    let start = "!web cannot start its container app";
+    for error in [
+        r#"exec: "/v/run.sh": permission denied"#,
+        "the path `/v/run.sh` exists but it is not executable: Operation not permitted",
+        "open executable: Permission denied",
+    ] {
+        let cause = "!web may not access the volume v at /v";
+        check(&failed("/v/run.sh", error), &[], 60, &format!("{start} > {cause}"));
+    }
+    for error in [
+        r#"exec: "/v": is a directory"#,
+        "the path `/v` is not a regular file: Operation not permitted",
+        "open executable: Operation not permitted",
+    ] {
+        let cause = "!web has a directory at /v, where it expects a file";
+        check(&failed("/v", error), &[], 60, &format!("{start} > {cause}"));
+    }
+}
