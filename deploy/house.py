@@ -76,7 +76,7 @@ PLATFORM_FILES = re.compile(
 )
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 # The code that prints commands for its user. Servers cannot know a user's kubeconfig, so only their own directories count.
-PRINTS_COMMANDS = re.compile(r"(tools/\w+|lib/backup)/src/.*|tools/console/web/src/.*|skiff/src/(lib|command|run/simulate)\.rs")
+PRINTS_COMMANDS = re.compile(r"(tools/\w+|backup)/src/.*|tools/console/web/src/.*|skiff/src/(lib|command|run/simulate)\.rs")
 SERVER_COMMANDS = re.compile(r"cluster/src/.*")
 # Commands that act on no cluster, or that users type with their own flags.
 WITHOUT_TARGET = re.compile(

@@ -1,4 +1,4 @@
-//! Describes the last backups, from the ConfigMap that `lib/backup/src/status.rs` writes.
+//! Describes the last backups, from the ConfigMap that `backup/src/status.rs` writes.
 
 use std::time::SystemTime;
 
@@ -119,7 +119,7 @@ fn rotation_warning(config_map: &Value, snapshots: &[&Entry]) -> Option<String> 
     ))
 }
 
-/// A line for each deadline that has passed. `lib/backup/src/schedule/deadline.rs` writes them.
+/// A line for each deadline that has passed. `backup/src/schedule/deadline.rs` writes them.
 fn overdue(config_map: &Value, now: SystemTime) -> Vec<String> {
     let limit = Timestamp::seconds(now).unix() - CLOCK_SKEW_SECONDS;
     let line = |(key, text): (&String, &Value)| {

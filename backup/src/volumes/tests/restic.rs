@@ -86,7 +86,7 @@ fn fill(root: &Path) {
 
 #[test]
 fn restic_checks_restores_and_prunes_a_backup() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/programs.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/programs.sh");
     let found = Command::new(script).arg("restic").output().expect("programs.sh runs");
     assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
     let dir = tempfile::tempdir().expect("a directory");

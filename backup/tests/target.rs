@@ -22,7 +22,7 @@ struct Minio {
 
 impl Minio {
     fn start() -> Self {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/programs.sh");
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/programs.sh");
         let found = Command::new(script).arg("minio").output().expect("programs.sh runs");
         assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
         // No other process takes a port of this loopback address.
