@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use skiff_host::mounts;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::clock::sleep_or_forever;
 use tokio::sync::Notify;
@@ -13,7 +14,6 @@ use crate::admission::cgroup_layout;
 use crate::config::Config;
 use crate::device::Devices;
 use crate::host::cgroup::Cgroups;
-use crate::host::mounts;
 use crate::pod::network::network_key;
 use crate::pod::termination::MIN_STOP_TIMEOUT;
 use crate::ports::{Network, NetworkError, PodRef, Runtime, RuntimeError, SandboxState};

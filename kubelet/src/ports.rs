@@ -12,10 +12,10 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+pub use skiff_host::disk_usage::DiskUsage;
 use tokio::sync::{mpsc, watch};
 
 pub use crate::host::cgroup::Resources;
-pub use crate::host::disk_usage::DiskUsage;
 use crate::host::user_namespace::IdRange;
 
 /// Which pod a sandbox or container belongs to. Kept as labels in the runtime, so that a

@@ -87,7 +87,7 @@ async fn a_host_that_has_lost_everything_makes_no_empty_folder() {
     until_volume(&node, "data", "marked", is_marked).await;
     node.stop_kubelet().await;
     node.runtime.forget_everything();
-    skiff_kubelet::host::mounts::unmount_below(&node.config.root_dir).expect("unmounts");
+    skiff_host::mounts::unmount_below(&node.config.root_dir).expect("unmounts");
     for lost in [&node.config.root_dir, &node.config.volumes_dir] {
         fs::remove_dir_all(lost).expect("removes");
     }
@@ -103,7 +103,7 @@ async fn what_cannot_be_reclaimed_is_told_and_holds_up_no_other() {
     for folder in [&stuck, &free] {
         fs::create_dir_all(folder).expect("creates");
     }
-    skiff_kubelet::host::mounts::tmpfs(&stuck, None, 0o755, None).expect("mounts");
+    skiff_host::mounts::tmpfs(&stuck, None, 0o755, None).expect("mounts");
     delete_volume(&node, "stuck").await;
     node.until_event("stuck: something is mounted on it").await;
     assert!(node.events().iter().any(|event| event.starts_with("VolumeFailedDelete remove /")));

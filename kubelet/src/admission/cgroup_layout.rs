@@ -4,10 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use skiff_host::mounts;
+
 use crate::config::cgroups::{KUBEPODS, Layout};
 use crate::config::{Config, UPSTREAM_ROOT_DIR};
 use crate::host::cgroup::{CgroupError, Cgroups};
-use crate::host::mounts;
 
 /// The kubelet directories of kubeadm and k3s, k0s, and MicroK8s.
 const KUBELET_DIRS: [&str; 3] =
@@ -77,8 +78,9 @@ fn is_owner(config: &Config) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use skiff_host::cgroup::Hierarchy;
+
     use super::*;
-    use crate::host::cgroup::Hierarchy;
 
     /// A node that has the pod `own`, on a host with the cgroup `existing`.
     fn host(existing: &str) -> (tempfile::TempDir, Config, Cgroups) {

@@ -1,10 +1,9 @@
 //! Reads the memory and PID usage of cgroups, and limits the cgroup of all pods, on cgroup v1 and v2.
 
-use std::fs;
-use std::io;
 use std::path::PathBuf;
+use std::{fs, io};
 
-use crate::host::cgroup::{Hierarchy, hierarchies};
+use skiff_host::cgroup::{Hierarchy, hierarchies};
 
 /// A cgroup in the hierarchy of one controller. It need not exist.
 #[derive(Debug, Clone)]

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::join_all;
 use skiff_client::event::Recorder;
+use skiff_host::disk_usage::disk_usage;
 use skiff_proto::model::Pod;
 use tokio::time::{sleep, timeout};
 
@@ -26,7 +27,6 @@ use crate::config::Config;
 use crate::config::eviction::{Pressure, Resource, Resources, Signal, Threshold};
 use crate::host::capacity::{Machine, Room, memory_available_bytes};
 use crate::host::cgroup::Cgroups;
-use crate::host::disk_usage::disk_usage;
 use crate::host::edge;
 use crate::image::gc::ImageGc;
 use crate::pod::plan::is_terminal;
@@ -261,7 +261,7 @@ impl Monitor {
     /// Limits the cgroup of all pods to what is not reserved, and removes the limits of an earlier
     /// configuration. Returns false if it should be tried again.
     fn enforce_allocatable(&self, is_first_attempt: bool) -> bool {
-        if !crate::host::rootless::has_cgroups() {
+        if !skiff_host::rootless::has_cgroups() {
             return true;
         }
         let EvictionDeps { config, cgroups, recorder, .. } = &self.deps;

@@ -7,8 +7,7 @@ use std::{fs, io};
 use nix::mount::{MntFlags, umount2};
 use parking_lot::Mutex;
 use skiff_host::file::{self, Survives};
-
-use super::mounts;
+use skiff_host::mounts;
 
 pub const STANDARD_CONF_DIR: &str = "/etc/cni/net.d";
 const STANDARD_BIN_DIR: &str = "/opt/cni/bin";

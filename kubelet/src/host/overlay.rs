@@ -6,8 +6,7 @@ use std::{fs, io};
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-
-use super::rootless;
+use skiff_host::rootless;
 
 /// The topmost layer first. On a thread of its own, which changes its working directory: what the kernel
 /// takes is one page, and the paths of many layers are longer, unless they are relative.
@@ -54,8 +53,9 @@ mod tests {
     mod as_root {
         use std::thread;
 
+        use skiff_host::mounts;
+
         use super::*;
-        use crate::host::mounts;
 
         #[test]
         fn many_layers_are_one_folder() {

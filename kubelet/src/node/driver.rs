@@ -264,7 +264,7 @@ impl Driver {
             volumes_in_use,
             not_ready,
             policy_error: self.deps.network.policy_error(),
-            limits_error: crate::host::rootless::limits_error(),
+            limits_error: skiff_host::rootless::limits_error(),
             problems,
             previous: &self.written,
             now: SystemTime::now(),

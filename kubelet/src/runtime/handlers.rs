@@ -45,7 +45,7 @@ pub(super) struct Choice {
 pub(super) fn choices(config: &Config) -> Vec<Choice> {
     let is_ours = config.shim == Shim::Skiff;
     // Without a cgroup, crun passes the check but cannot exec.
-    let may_use_crun = config.prefers_crun && crate::host::rootless::current().is_none();
+    let may_use_crun = config.prefers_crun && skiff_host::rootless::current().is_none();
     let has_crun = may_use_crun && resolve(config, CRUN).is_ok() && !has_own_shim(config, CRUN);
     let choices = [
         (is_ours && has_crun).then_some(Choice { shim: Shim::Skiff, crun: true }),

@@ -1,8 +1,7 @@
 //! What this machine and process allow, read once.
 
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -19,7 +18,7 @@ pub(super) fn look() -> io::Result<Host> {
     let own_score = own_score.trim().parse().unwrap_or(0);
     let mut devices = Vec::new();
     collect_devices(Path::new("/dev"), &mut devices);
-    let in_user_namespace = crate::host::rootless::current().is_some();
+    let in_user_namespace = skiff_host::rootless::current().is_some();
     let may_lower = effective & CAP_SYS_RESOURCE != 0 && !in_user_namespace;
     Ok(Host {
         capabilities: capability_names(mask(&status, "CapBnd:")),

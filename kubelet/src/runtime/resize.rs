@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use containerd_client::services::v1 as api;
 use prost_types::{Any, FieldMask};
+use skiff_host::rootless;
 use skiff_requirements::{Needs, Requirement};
 use tonic::Status;
 
 use super::record::{EXTENSION, Kind};
 use super::{Inner, cgroup, spec};
-use crate::host::rootless;
 use crate::pod::resize::runs_under;
 use crate::ports::{Resources, RuntimeError};
 

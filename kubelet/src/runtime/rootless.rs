@@ -1,8 +1,7 @@
 //! Adapts an OCI spec to a node that runs in a user namespace.
 
 use serde_json::{Value, json};
-
-use crate::host::rootless::{Rootless, UnmappedId, locked_flags};
+use skiff_host::rootless::{Rootless, UnmappedId, locked_flags};
 
 /// The group of terminals, in the options of `/dev/pts`.
 const TTY_GROUP: &str = "gid=5";

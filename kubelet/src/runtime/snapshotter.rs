@@ -10,10 +10,10 @@ use containerd_client::types::Mount;
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use skiff_host::rootless;
 
 use super::connection::Connection;
 use super::{Config, Inner, volatile};
-use crate::host::rootless;
 use crate::ports::RuntimeError;
 
 const OVERLAYFS: &str = "overlayfs";

@@ -59,7 +59,7 @@ impl Inner {
         let snapshot = matches!(record.kind, Kind::Container { .. });
         let uses_crun = handler.is_empty() && choice.crun && choice.shim == Shim::Skiff;
         let handler = if uses_crun { handlers::CRUN } else { handler };
-        if let Some(node) = crate::host::rootless::current() {
+        if let Some(node) = skiff_host::rootless::current() {
             super::rootless::adapt(&mut spec, node, matches!(record.kind, Kind::Sandbox { .. }))
                 .map_err(|error| Status::failed_precondition(error.to_string()))?;
         }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use skiff_host::disk_usage::disk_usage;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -23,7 +24,6 @@ use tonic::body::Body;
 use super::pages::{TEXT, page};
 use super::volumes::{Outcome, VolumeEndpoint, stream};
 use crate::backup::moves::Session;
-use crate::host::disk_usage::disk_usage;
 use crate::host::upload::{Upload, forward};
 
 /// A hold ends after this time without a renewal, because a connection can be lost silently.

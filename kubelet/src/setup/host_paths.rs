@@ -8,10 +8,10 @@ use std::{fs, io};
 
 use nix::mount::{MsFlags, mount};
 use skiff_host::file::{self, Survives};
+use skiff_host::mounts::{self, MountTable, Propagation};
 
 use super::Setup;
 use crate::config::UPSTREAM_ROOT_DIR;
-use crate::host::mounts::{self, MountTable, Propagation};
 
 const NETNS_DIR: &str = "/run/netns";
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use skiff_host::mounts;
 
 use super::{Setup, SetupError, own_containerd};
-use crate::host::mounts;
 use crate::network::Cni;
 use crate::ports::Runtime;
 use crate::run::remove_everything;

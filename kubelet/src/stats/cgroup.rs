@@ -4,9 +4,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use skiff_host::cgroup::{Hierarchy, hierarchies};
+
 use super::Counted;
 use crate::host::capacity;
-use crate::host::cgroup::{Hierarchy, hierarchies};
 
 /// Ticks a second in `/proc/stat`, on every architecture that Linux runs containers on.
 const TICKS: u64 = 100;
@@ -19,7 +20,7 @@ pub struct Groups(pub(super) Vec<Hierarchy>);
 impl Groups {
     pub fn of_host() -> Self {
         // Containers would seem to use all that the user's other processes use.
-        if !crate::host::rootless::has_cgroups() {
+        if !skiff_host::rootless::has_cgroups() {
             return Self(Vec::new());
         }
         Self(hierarchies(&fs::read_to_string("/proc/mounts").unwrap_or_default()))

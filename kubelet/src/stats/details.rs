@@ -77,9 +77,9 @@ pub fn pressure(text: &str) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use skiff_host::cgroup::hierarchies;
 
     use super::*;
-    use crate::host::cgroup::hierarchies;
 
     #[test]
     fn reads_a_pod_on_cgroup_v2() {

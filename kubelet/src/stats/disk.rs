@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use skiff_host::disk_usage::{DiskUsage, complete_disk_usage};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::StatsError;
-use crate::host::disk_usage::{DiskUsage, complete_disk_usage};
 use crate::host::edge;
 use crate::ports::Runtime;
 

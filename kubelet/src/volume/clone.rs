@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use skiff_host::disk_usage::disk_usage;
 use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
 
@@ -15,7 +16,6 @@ use super::node_folder::{checked_record, mounted_folder};
 use super::trash::{Trash, TrashError};
 use super::{make_dir, shared_mode};
 use crate::config::Config;
-use crate::host::disk_usage::disk_usage;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CloneError {

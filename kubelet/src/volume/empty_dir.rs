@@ -1,10 +1,11 @@
 //! emptyDir volumes: a folder that lives as long as its pod, on the disk or in memory.
 
+use skiff_host::mounts;
 use skiff_proto::model::EmptyDirVolume;
 
 use super::error::MountError;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{make_dir, mounts, shared_mode};
+use super::{make_dir, shared_mode};
 use crate::pod::resources;
 
 pub struct EmptyDir;

@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use skiff_host::disk::NotMounted;
+use skiff_host::rootless::UnmappedId;
 use skiff_proto::{ObjectReference, Status};
 
 use super::files::POD_MAX_BYTES;
 use super::folder_record::ADOPT;
-use crate::host::rootless::UnmappedId;
 use crate::host::rpc::DriverError;
 use crate::pod::downward::FieldError;
 use crate::ports::RuntimeError;

@@ -6,12 +6,13 @@ use std::path::Path;
 
 use base64::Engine;
 use bytes::Bytes;
+use skiff_host::mounts;
 use skiff_proto::model::{KeyToPath, VolumeMount};
 
 use super::atomic::{self, File, Payload};
 use super::error::MountError;
+use super::make_dir;
 use super::plugin::{Mounted, Request};
-use super::{make_dir, mounts};
 
 const DEFAULT_MODE: u32 = 0o644;
 /// Of all such files of one pod. A few lines of it can name one large key a thousand times, and no limit of the pod

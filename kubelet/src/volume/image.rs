@@ -3,9 +3,11 @@
 
 use std::{io, thread};
 
+use skiff_host::mounts;
+
 use super::error::MountError;
+use super::make_dir;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{make_dir, mounts};
 use crate::host::overlay::lay_over;
 
 pub struct Image;

@@ -17,13 +17,12 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use skiff_host::tree;
 pub use skiff_host::tree::remove;
+use skiff_host::{mounts, tree};
 use skiff_proto::csi::migration;
 use skiff_proto::model::{ConfigMap, Pod, Secret, Volume};
 
 use crate::config::Config;
-use crate::host::mounts;
 use crate::metrics::storage_operation;
 use crate::pod::downward::Facts;
 
@@ -116,7 +115,7 @@ pub fn set_up(pod_dir: &Path, sources: &Sources<'_>) -> Result<MountedVolumes, V
     let one = |volume: &Volume| match set_up_one(pod_dir, volume, sources, &room_bytes) {
         Ok(mounted) => Ok((volume.name.clone(), mounted)),
         Err(why) => {
-            let why = unmapped_id::explain(why, sources.pod, crate::host::rootless::current());
+            let why = unmapped_id::explain(why, sources.pod, skiff_host::rootless::current());
             Err(VolumeError { volume: volume.name.clone(), why })
         }
     };

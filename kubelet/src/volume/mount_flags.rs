@@ -72,8 +72,9 @@ fn of_the_host(folder: &Path) -> Result<Vec<&'static str>, MountError> {
 
 #[cfg(test)]
 mod tests {
+    use skiff_host::mounts;
+
     use super::*;
-    use crate::host::mounts;
 
     fn options(text: &str) -> Vec<String> {
         text.split(' ').map(str::to_owned).collect()

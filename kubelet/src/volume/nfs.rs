@@ -2,22 +2,21 @@
 //! A server that does not answer keeps one thread waiting, and the volumes that it serves.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
+use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use parking_lot::{Mutex, MutexGuard};
+use skiff_host::mounts::MountTable;
 use skiff_host::tree;
 use skiff_proto::model::NfsVolume;
 
 use super::error::MountError;
 use super::make_dir;
-use super::mounts::MountTable;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 
 const PORT: u16 = 2049;

@@ -15,6 +15,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use skiff_host::mounts;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_NODE, Location, pending_clone_source};
 use skiff_proto::{ObjectReference, Quantity};
@@ -22,7 +23,7 @@ use skiff_proto::{ObjectReference, Quantity};
 use super::error::{FolderError, MountError};
 use super::folder_record::FolderRecord;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{disk, make_dir, mount_flags, mounts, node_path, ownership, quota, shared_mode};
+use super::{disk, make_dir, mount_flags, node_path, ownership, quota, shared_mode};
 use crate::config::Config;
 
 /// Follows the volume's name in the pod, which has no dot, in the name of a disk's mount point.

@@ -4,11 +4,11 @@ use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skiff_host::mounts::MountTable;
 use skiff_proto::model::{PersistentVolume, Pod, Volume};
 
 use super::Lookups;
 use super::error::MountError;
-use super::mounts::MountTable;
 use crate::config::Config;
 use crate::pod::downward::Facts;
 

@@ -139,7 +139,7 @@ fn quota(file: &File, project: u32) -> io::Result<Option<libc::dqblk>> {
         Ok(()) => Ok(Some(found)),
         // The last: nothing is counted for this number yet.
         Err(Errno::ENOENT) => Ok(Some(found)),
-        Err(Errno::EPERM) if crate::host::rootless::current().is_some() => Ok(None),
+        Err(Errno::EPERM) if skiff_host::rootless::current().is_some() => Ok(None),
         Err(Errno::ESRCH | Errno::ENOSYS | Errno::EOPNOTSUPP | Errno::EINVAL | Errno::ENODEV) => {
             Ok(None)
         }

@@ -1,9 +1,9 @@
 //! Explains a volume that fails because the node's user namespace lacks an ID of the pod.
 
+use skiff_host::rootless::{Rootless, UnmappedId};
 use skiff_proto::model::Pod;
 
 use super::error::MountError;
-use crate::host::rootless::{Rootless, UnmappedId};
 
 /// `chown` rejects an ID that is not mapped with EINVAL, which names neither the ID nor the cause.
 pub(super) fn explain(error: MountError, pod: &Pod, node: Option<&Rootless>) -> MountError {

@@ -182,7 +182,7 @@ impl Drop for Node {
             token.cancel();
         }
         let _ = skiff_kubelet::host::cgroup::Cgroups::of_host().remove(&self.config.cgroup_root);
-        let _ = skiff_kubelet::host::mounts::unmount_below(self.dir.path());
+        let _ = skiff_host::mounts::unmount_below(self.dir.path());
     }
 }
 

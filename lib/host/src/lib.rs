@@ -7,22 +7,37 @@
 //! | `tree` | Walk or delete a directory, without following a link or crossing a mount |
 //! | `limits` | Raise the limit of open files |
 //! | `disk` | Check that the disk of a directory is mounted, and flush it |
+//! | `disk_usage` | Measure a directory tree |
+//! | `reclaimable` | Share how much disk space this process can free |
+//! | `mounts` | Read the mount table, and create or remove mounts |
+//! | `cgroup` | Find the cgroup hierarchies, and remove a cgroup |
+//! | `rootless` | Find out which IDs and cgroup controllers a user namespace lacks |
 //! | `program` | Run a program with a timeout |
 //! | `netns` | Run work in another network namespace |
 //! | `rtnetlink` | Read and change links, addresses and routes (feature `netlink`) |
 //! | `netlink` | Exchange raw messages of other netlink protocols (feature `netlink`) |
 
 #[cfg(target_os = "linux")]
+pub mod cgroup;
+#[cfg(target_os = "linux")]
 pub mod disk;
+#[cfg(target_os = "linux")]
+pub mod disk_usage;
 pub mod file;
 #[cfg(target_os = "linux")]
 pub mod limits;
+#[cfg(target_os = "linux")]
+pub mod mounts;
 #[cfg(all(target_os = "linux", feature = "netlink"))]
 pub mod netlink;
 #[cfg(target_os = "linux")]
 pub mod netns;
 #[cfg(target_os = "linux")]
 pub mod program;
+#[cfg(target_os = "linux")]
+pub mod reclaimable;
+#[cfg(target_os = "linux")]
+pub mod rootless;
 #[cfg(all(target_os = "linux", feature = "netlink"))]
 pub mod rtnetlink;
 #[cfg(target_os = "linux")]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use skiff_host::rootless;
 use skiff_kit::backoff::Backoff;
 use skiff_kubelet::config::host_state::HostState;
-use skiff_kubelet::host::rootless;
 use skiff_requirements::{Impact, Needs, Requirement, Unmet};
 use tokio::sync::watch;
 use tokio::time::sleep;

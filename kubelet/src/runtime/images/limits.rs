@@ -7,10 +7,10 @@ use std::time::Duration;
 use containerd_client::services::v1 as api;
 use containerd_client::types::Mount;
 use nix::sys::statvfs::statvfs;
+use skiff_host::reclaimable;
 use tonic::{Code, Status};
 
 use super::super::connection::Connection;
-use crate::host::reclaimable;
 
 /// A pull leaves this much free, or 2% of a smaller file system.
 const RESERVE_BYTES: u64 = 256 << 20;

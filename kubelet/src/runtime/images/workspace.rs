@@ -6,11 +6,12 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use containerd_client::types::Mount;
-use skiff_host::tree;
+use skiff_host::{rootless, tree};
 use skiff_layer::store::{Store, blob_path};
 use skiff_layer::{Error, Layer};
 use tokio::sync::mpsc;
@@ -20,7 +21,7 @@ use tonic::Status;
 use super::super::accounts;
 use super::Resolved;
 use super::limits::{self, Allowance};
-use crate::host::{edge, rootless};
+use crate::host::edge;
 
 const QUEUED_PIECES: usize = 2;
 /// A flush affects the whole file system, so a slow download must not cause many.

@@ -38,8 +38,7 @@ pub(super) fn container(config: &ContainerConfig, shared: &Shared, host: &Host) 
     }
     // crun ignores them for the type `cgroup`. In a user namespace they have no effect, and runc
     // needs that type to fall back to a bind mount.
-    let is_host_root =
-        shared.user_namespace.is_none() && crate::host::rootless::current().is_none();
+    let is_host_root = shared.user_namespace.is_none() && skiff_host::rootless::current().is_none();
     let has_options = config.security.privileged && !host.cgroup_options.is_empty();
     let cgroup_type = if has_options && is_host_root { "cgroup2" } else { "cgroup" };
     let defaults = [

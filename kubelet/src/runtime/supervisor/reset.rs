@@ -1,17 +1,15 @@
 //! Removes containers without containerd, for when it has lost its records of them. Otherwise they
 //! would keep running beside their replacements.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use futures_util::future::BoxFuture;
-use skiff_host::tree;
+use skiff_host::{mounts, tree};
 
 use super::{Config, SupervisorError, io_error, other_containerd, process};
-use crate::host::mounts;
 
 /// What the runtime and the pod network keep in the run directory for running pods.
 const POD_STATE: [&str; 4] = ["containers", "runc", "staging", "netns"];

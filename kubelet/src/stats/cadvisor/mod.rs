@@ -5,10 +5,9 @@ mod controllers;
 mod series;
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs;
 use std::path::Path;
-use std::thread;
 use std::time::SystemTime;
+use std::{fs, thread};
 
 use skiff_kit::metrics::Page;
 
@@ -159,8 +158,9 @@ fn devices(partitions: &str) -> Devices {
 mod tests {
     use std::time::Duration;
 
+    use skiff_host::cgroup::hierarchies;
+
     use super::*;
-    use crate::host::cgroup::hierarchies;
     use crate::ports::PodRef;
 
     /// The same container on both versions.

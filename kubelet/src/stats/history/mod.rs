@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use skiff_host::mounts::MountTable;
 use skiff_proto::model::{Records, RecordsQuery, VolumeUsage};
+use tracker::{Counters, Sample, Tracker};
 
 use super::cgroup::Groups;
 use super::disk::{DiskCache, Target};
 use super::{StatsError, volumes};
 use crate::config::Config;
 use crate::host::edge;
-use crate::host::mounts::MountTable;
 use crate::ports::{InventoryEntry, Phase, Runtime};
-use tracker::{Counters, Sample, Tracker};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 

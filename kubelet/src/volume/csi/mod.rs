@@ -25,6 +25,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use controller::answer;
+pub use driver::{Driver, is_name, volumes_dir};
+pub use drivers::CsiDrivers;
+pub use in_use::{Announcement, AttachedVolumes};
+use note::Note;
+pub use note::target;
+use skiff_host::mounts::MountTable;
 use skiff_proto::csi::{DriverAnswer, migration, unique_name};
 use skiff_proto::grpc::csi::v1::{
     NodeExpandVolumeRequest, NodeGetVolumeStatsRequest, NodePublishVolumeRequest,
@@ -32,20 +39,13 @@ use skiff_proto::grpc::csi::v1::{
     VolumeUsage,
 };
 use skiff_proto::model::CsiPersistentVolume;
+use staging::Staging;
+pub use staging::StagingLock;
 
 use super::error::MountError;
-use super::mounts::MountTable;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use super::{make_dir, ownership};
 pub use crate::host::rpc::{DriverError, blocking_call, call};
-pub use controller::answer;
-pub use driver::{Driver, is_name, volumes_dir};
-pub use drivers::CsiDrivers;
-pub use in_use::{Announcement, AttachedVolumes};
-use note::Note;
-pub use note::target;
-use staging::Staging;
-pub use staging::StagingLock;
 
 pub struct Csi;
 

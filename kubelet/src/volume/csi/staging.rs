@@ -1,15 +1,14 @@
 //! Where a volume is staged on this node, and which pods use it there.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use parking_lot::{Condvar, Mutex};
 use sha2::{Digest, Sha256};
+use skiff_host::mounts::MountTable;
 
 use super::gone;
-use crate::host::mounts::MountTable;
 use crate::volume::children;
 use crate::volume::csi::volumes_dir;
 

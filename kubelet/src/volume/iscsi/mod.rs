@@ -11,15 +11,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::{fs, io};
 
+use initiator::{Lun, Secret};
 use serde::{Deserialize, Serialize};
+use skiff_host::mounts;
 use skiff_proto::csi::{iscsi_handle, unique_name};
 use skiff_proto::model::IscsiVolume;
 
 use super::csi::{Announcement, StagingLock};
 use super::error::{IscsiError, MountError};
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{children, disk, make_dir, mount_flags, mounts, ownership, remove};
-use initiator::{Lun, Secret};
+use super::{children, disk, make_dir, mount_flags, ownership, remove};
 
 const RECORDS_DIR: &str = "plugins/kubernetes.io/iscsi";
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
+use skiff_host::disk_usage::disk_usage;
 use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::TrashEntry;
@@ -14,7 +15,6 @@ use super::{
     DATA_DIR, State, Stored, Trash, TrashError, create_private, entry_dir, failed, find,
     free_quota, has_files, new_entry, retention_of, warn, write_entry,
 };
-use crate::host::disk_usage::disk_usage;
 use crate::volume::quota;
 
 impl Trash {

@@ -25,8 +25,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
 use skiff_host::disk::NotMounted;
+use skiff_host::disk_usage::{DiskUsage, disk_usage};
 use skiff_host::file::{self, Survives};
-use skiff_host::tree;
+use skiff_host::reclaimable::{self, device};
+use skiff_host::{mounts, tree};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{TRASH_DIR, TRASH_RETENTION, TrashEntry, parse_retention};
 use skiff_proto::{ObjectMeta, Timestamp};
@@ -36,9 +38,7 @@ use self::plan::{Candidate, Space};
 use super::{node_path, quota};
 use crate::config::Config;
 use crate::config::eviction::Resource;
-use crate::host::disk_usage::{DiskUsage, disk_usage};
-use crate::host::reclaimable::{self, device};
-use crate::host::{bounded, edge, mounts};
+use crate::host::{bounded, edge};
 
 const ENTRY_FILE: &str = "entry.json";
 const DATA_DIR: &str = "data";

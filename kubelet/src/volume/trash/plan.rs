@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use skiff_host::disk_usage::DiskUsage;
 use skiff_kit::fair::{self, Record};
 use skiff_proto::model::PersistentVolume;
 
 use crate::config::eviction::{Resource, Threshold};
-use crate::host::disk_usage::DiskUsage;
 
 /// The trash leaves a tenth of its disk free, up to these amounts.
 const MAX_RESERVE_BYTES: i64 = 2 << 30;

@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use skiff_host::disk_usage::{DiskUsage, disk_usage};
+use skiff_host::reclaimable::device;
 use skiff_proto::model::PersistentVolume;
 
 use super::plan::{self, Candidate};
 use super::{DATA_DIR, Stored, Trash, TrashError, space, warn};
 use crate::config::Config;
 use crate::config::eviction::{Resource, Signal, Threshold};
-use crate::host::disk_usage::{DiskUsage, disk_usage};
-use crate::host::reclaimable::device;
 
 /// Which entries may be erased.
 #[derive(Clone, Copy, Default)]

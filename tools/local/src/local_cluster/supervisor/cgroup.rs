@@ -5,8 +5,8 @@ use std::{fs, io};
 
 use anyhow::Context;
 use nix::unistd::{AccessFlags, access, geteuid};
-use skiff_kubelet::host::cgroup::{self, Hierarchy};
-use skiff_kubelet::host::rootless;
+use skiff_host::cgroup::{self, Hierarchy};
+use skiff_host::rootless;
 use skiff_requirements::{Cause, Needs, Requirement};
 
 use crate::local_cluster::requirements::Problem;

@@ -15,8 +15,8 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{pivot_root, sethostname};
 use skiff_cluster::directories::DATA_DIR;
-use skiff_kubelet::host::cgroup::Hierarchy;
-use skiff_kubelet::host::rootless;
+use skiff_host::cgroup::Hierarchy;
+use skiff_host::rootless;
 
 use super::cgroup;
 use crate::local_cluster::requirements::{self, HIDDEN};

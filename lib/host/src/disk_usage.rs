@@ -1,12 +1,11 @@
 //! Measures a directory tree.
 
 use std::collections::HashSet;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
-use skiff_host::tree;
+use crate::tree;
 
 /// Files with several names are counted once, as long as there are not more of them than this.
 const LINKS_MAX: usize = 1 << 20;

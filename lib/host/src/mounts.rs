@@ -1,19 +1,19 @@
 //! Mounts below a pod's folder: volumes in memory or of servers, and bind mounts of sub paths.
 
 use std::ffi::CString;
-use std::fs;
-use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Once;
+use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::{Mode, fchmod, fstat, mkdirat};
 use nix::unistd::{Gid, Uid, fchown};
-pub use skiff_host::file::is_same;
+
+pub use crate::file::is_same;
 
 /// Whether something is mounted exactly here; also a folder of the very file system that is around it.
 pub fn is_mounted(path: &Path) -> bool {
@@ -161,7 +161,7 @@ fn below(mountinfo: &str, root: &Path) -> Vec<PathBuf> {
 
 /// The kernel writes blanks and the like as `\040`.
 fn unescape(text: &str) -> String {
-    skiff_host::disk::unescape(text.as_bytes()).to_string_lossy().into_owned()
+    crate::disk::unescape(text.as_bytes()).to_string_lossy().into_owned()
 }
 
 pub fn unmount_below(root: &Path) -> io::Result<()> {
