@@ -71,7 +71,7 @@ CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc"
 CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
 PLATFORM_FILES = re.compile(
-    r"tools/cli/src/platform/unix\.rs|lib/kit/src/(memory|clock/timerfd)\.rs"
+    r"tools/cli/src/platform/unix\.rs|lib/kit/src/(bounded|clock/timerfd|dial|inotify|memory|process_log)\.rs"
     r"|lib/host/src/(cgroup|disk|disk_usage|limits|mounts|netlink|netns|program|reclaimable|rootless|rtnetlink/\w+|tree)\.rs"
 )
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")

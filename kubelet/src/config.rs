@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_host::disk::Disks;
+use skiff_kit::bounded;
 use skiff_proto::model::Taint;
 use tokio::sync::watch;
 
@@ -21,7 +22,6 @@ use self::cgroups::{KUBEPODS, Layout};
 use self::host_state::HostState;
 use self::problems::Problems;
 use self::shutdown::{Grace, NodeShutdown};
-use crate::host::bounded;
 use crate::host::cni_dirs::CniDirs;
 
 /// The kernel's `NAME_MAX`.

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
+use skiff_kit::edge;
 use skiff_kit::fair::Slots;
 use skiff_proto::ObjectReference;
 use skiff_proto::model::{Container, Secret};
 
 use self::peers::Peers;
-use crate::host::edge;
 use crate::host::keyed_mutex::KeyedMutex;
 use crate::pod::status::Waiting;
 use crate::ports::image_store::LastKnownImage;
@@ -299,7 +299,7 @@ impl Images {
         });
         let wait = entry.backoff.next();
         entry.until = now + wait;
-        entry.error = crate::host::bounded::beginning(error, MAX_ERROR_BYTES).to_owned();
+        entry.error = skiff_kit::bounded::beginning(error, MAX_ERROR_BYTES).to_owned();
         wait
     }
 

@@ -2,11 +2,11 @@
 
 use std::time::SystemTime;
 
+use skiff_kit::edge;
 use tonic::Status;
 
 use super::containers::nanos;
 use super::{Cri, api};
-use crate::host::edge;
 use crate::ports::DiskUsage;
 use crate::stats::details::{self, AllDetails, Details};
 use crate::stats::{self, Counted};

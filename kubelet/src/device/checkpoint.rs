@@ -2,16 +2,15 @@
 //! are removed with it.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skiff_host::file::{self, Survives};
+use skiff_kit::bounded;
 
 use super::plan::Allocation;
-use crate::host::bounded;
 
 const MAX_BYTES: usize = 16 << 20;
 

@@ -16,22 +16,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use container::ContainerDevices;
 use parking_lot::Mutex;
+use plan::{Allocation, Ids, Request, Shortage};
+use plugin::Plugin;
+pub use registration::{register, serve};
+use skiff_kit::edge;
 use skiff_proto::Quantity;
 use skiff_proto::grpc::deviceplugin::Device;
 use skiff_proto::model::{Container, NodeStatus, Pod};
 use tokio::sync::Notify;
 
-pub use container::ContainerDevices;
-pub use registration::{register, serve};
-
 use crate::config::Config;
-use crate::host::edge;
 use crate::host::rpc::DriverError;
 use crate::pod::plan::{Role, role};
 use crate::pod::status::Waiting;
-use plan::{Allocation, Ids, Request, Shortage};
-use plugin::Plugin;
 
 /// How long the devices of a disconnected plugin stay in the Node's capacity.
 const DISCONNECT_GRACE: Duration = Duration::from_secs(300);

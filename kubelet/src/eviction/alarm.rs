@@ -11,13 +11,13 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use skiff_kit::edge;
+use skiff_kit::inotify::FolderWatch;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::cgroup::{Group, MemoryUsage};
 use super::tracker::Headroom;
-use crate::host::edge;
-use crate::host::inotify::FolderWatch;
 
 /// The fastest growth that is expected. It bounds how often notifications are handled, since heavy
 /// file I/O causes them all the time.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::future::join_all;
 use skiff_client::event::Recorder;
 use skiff_host::disk_usage::disk_usage;
+use skiff_kit::edge;
 use skiff_proto::model::Pod;
 use tokio::time::{sleep, timeout};
 
@@ -27,7 +28,6 @@ use crate::config::Config;
 use crate::config::eviction::{Pressure, Resource, Resources, Signal, Threshold};
 use crate::host::capacity::{Machine, Room, memory_available_bytes};
 use crate::host::cgroup::Cgroups;
-use crate::host::edge;
 use crate::image::gc::ImageGc;
 use crate::pod::plan::is_terminal;
 use crate::pod::reference::{about_node, about_pod, pod_cgroup, pod_ref};

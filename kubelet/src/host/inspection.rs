@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 use serde_json::Value;
+use skiff_kit::edge;
 use skiff_proto::model::{TracedContainer, TracedMount};
 use tokio::sync::Semaphore;
-
-use super::edge;
 
 /// A volume whose server does not respond blocks a thread.
 static INSPECTIONS: Semaphore = Semaphore::const_new(8);

@@ -10,13 +10,13 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::Deserialize;
 use serde_json::Value;
+use skiff_kit::bounded;
 use skiff_kit::panics::{self, Panicked};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use super::Answer;
 use super::plan::Call;
-use crate::host::bounded;
 
 /// A plugin may wait for a lock or an address; it may not hang.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,9 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use skiff_kit::inotify::FolderWatch;
 use tokio::sync::{Mutex, watch};
-
-use crate::host::inotify::FolderWatch;
 
 /// Several files written one after the other are one change.
 const SETTLING: Duration = Duration::from_millis(50);

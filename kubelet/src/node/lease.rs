@@ -7,13 +7,13 @@ use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
+use skiff_kit::edge;
 use skiff_proto::status::reason;
 use skiff_proto::{Status, Timestamp, resource};
 use tokio_util::sync::CancellationToken;
 
 use super::object_watch::ObjectWatch;
 use crate::config::Config;
-use crate::host::edge;
 
 pub const NAMESPACE: &str = "kube-node-lease";
 const FIRST_RETRY: Duration = Duration::from_millis(200);

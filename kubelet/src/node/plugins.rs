@@ -16,6 +16,7 @@ use std::time::Duration;
 use skiff_client::{Api, Cache};
 use skiff_host::mounts;
 use skiff_kit::clock::sleep_until_or_forever;
+use skiff_kit::inotify::FolderWatch;
 use skiff_proto::grpc::csi::v1 as csi;
 use skiff_proto::grpc::csi::v1::identity_client::IdentityClient;
 use skiff_proto::grpc::csi::v1::node_client::NodeClient;
@@ -35,7 +36,6 @@ use super::csi_node;
 use super::object_watch::ObjectWatch;
 use crate::config::{Config, UPSTREAM_ROOT_DIR};
 use crate::device::Devices;
-use crate::host::inotify::FolderWatch;
 use crate::host::rpc::{DriverError, call, connect};
 use crate::volume::csi::{CsiDrivers, Driver, is_name};
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use nix::unistd::{AccessFlags, access};
 use serde_json::{Value, json};
 use skiff_client::Cache;
+use skiff_kit::edge;
 use skiff_proto::model::StorageClass;
 use skiff_proto::storage::{self, LOCAL, NODE_PATHS, NodePathStatus, VOLUME_SIZES, VOLUMES_FREE};
 use skiff_proto::{Quantity, resource};
@@ -16,7 +17,6 @@ use tokio::sync::{Notify, watch};
 
 use super::driver::NodeDeps;
 use crate::host::capacity::Room;
-use crate::host::edge;
 use crate::pod::reference::about_node;
 use crate::volume::error::FolderError;
 use crate::volume::trash::Trash;

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
+use skiff_kit::edge;
 use skiff_proto::ObjectReference;
 use skiff_proto::model::{Container, Pod, PodStatus, Probe};
 use tokio::sync::Notify;
@@ -18,7 +19,6 @@ use super::ask::{Answer, ask};
 use super::machine::Machine;
 use super::metrics::ProbeMetrics;
 use super::{Kind, Results};
-use crate::host::edge;
 use crate::pod::plan::{Role, role};
 use crate::pod::reference::{about_container, find_container};
 use crate::ports::{ContainerState, Phase, Runtime};

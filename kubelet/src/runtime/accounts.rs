@@ -4,9 +4,9 @@ use std::path::Path;
 
 use containerd_client::types::Mount;
 use nix::errno::Errno;
+use skiff_kit::bounded;
 
 use super::users::Accounts;
-use crate::host::bounded;
 
 /// A longer one is none that a sane system reads at every start.
 const FILE_MAX_BYTES: usize = 4 << 20;

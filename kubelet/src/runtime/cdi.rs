@@ -6,8 +6,7 @@ use std::{fs, io};
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-
-use crate::host::bounded;
+use skiff_kit::bounded;
 
 const SPEC_MAX_BYTES: usize = 4 << 20;
 const HOOKS: [&str; 6] =

@@ -9,12 +9,12 @@ use containerd_client::services::v1 as api;
 use containerd_client::types::Envelope;
 use parking_lot::Mutex;
 use prost::Message;
+use skiff_kit::edge;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::{Status, Streaming};
 
 use super::{Inner, sweep};
-use crate::host::edge;
 use crate::ports::{PodRef, RuntimeEvent};
 
 /// A burst of a hundred pods with a few containers each, before anybody looks.

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use containerd_client::services::v1 as api;
 use containerd_client::types::v1::Status as TaskStatus;
+use skiff_kit::edge;
 use skiff_kit::fair::Slots;
 use tonic::{Code, Status};
 
 use super::record::Kind;
 use super::task::{KILL_PATIENCE, SIGKILL, make_private_dir};
 use super::{Inner, handlers};
-use crate::host::edge;
 use crate::host::session::{self, Order, Process};
 use crate::ports::ExecPurpose;
 

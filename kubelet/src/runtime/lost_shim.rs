@@ -5,10 +5,10 @@
 use std::io;
 
 use containerd_client::types::v1::Status as TaskStatus;
+use skiff_kit::edge;
 
 use super::Inner;
 use super::embedded::SHIM_NAME;
-use crate::host::edge;
 use crate::runtime::supervisor::end_process;
 
 impl Inner {

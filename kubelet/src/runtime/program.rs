@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::inotify::AddWatchFlags;
-
-use crate::host::inotify::AsyncInotify;
+use skiff_kit::inotify::AsyncInotify;
 
 pub(super) const SHIM: &str = "containerd-shim-runc-v2";
 /// A package replaces its files one after another.

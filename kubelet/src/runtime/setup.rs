@@ -9,13 +9,13 @@ use std::sync::Arc;
 use containerd_client::types::Mount;
 use serde_json::Value;
 use skiff_host::tree;
+use skiff_kit::edge;
 
 use super::cdi::{self, CdiError};
 use super::idmap::{self, IdMapError};
 use super::users::{self, Accounts, UserError};
 use super::{Inner, accounts, anonymous_volumes, host, spec};
 use crate::host::apparmor::{self, AppArmorError};
-use crate::host::edge;
 use crate::ports::ContainerConfig;
 
 #[derive(Debug, thiserror::Error)]

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use skiff_host::file::{self, Survives};
+use skiff_kit::process_log;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -23,7 +24,6 @@ use self::process::Running;
 pub(crate) use self::process::end_process;
 pub use self::reset::{reset, shims};
 use super::program::{self, Identity, SHIM};
-use crate::host::process_log;
 
 /// From the start of the program to its answer; a slow disk takes its time.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);

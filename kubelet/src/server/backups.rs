@@ -14,13 +14,13 @@ use http::{Response, StatusCode};
 use parking_lot::Mutex;
 use skiff_archive::{Reflinked, Version};
 use skiff_host::file;
+use skiff_kit::edge;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
 use super::pages::TEXT;
 use super::volumes::{Outcome, VolumeEndpoint, send, stream};
 use crate::backup::transfer;
-use crate::host::edge;
 use crate::host::upload::{Upload, forward};
 use crate::volume::trash::TrashError;
 

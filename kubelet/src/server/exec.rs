@@ -4,11 +4,14 @@
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
-use skiff_proto::grpc::api::{ExecOutput, exec_output::Output};
+use skiff_kit::edge;
+use skiff_proto::grpc::api::ExecOutput;
+use skiff_proto::grpc::api::exec_output::Output;
+use skiff_proto::grpc::node::node_exec_input::Input;
 use skiff_proto::grpc::node::{
     NodeCsiRequest, NodeCsiResponse, NodeExecInput, NodeExecStart, NodeLogsRequest,
     NodePortForwardInput, NodeStats, NodeStatsRequest, NodeTraceRequest, NodeTraceResponse,
-    node_exec_input::Input, node_server,
+    node_server,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,7 +20,6 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Service;
 use super::logs::LogStream;
 use super::port_forward::PortStream;
-use crate::host::edge;
 use crate::ports::{ContainerState, ExecIo, ExecPurpose, Phase};
 use crate::stats;
 

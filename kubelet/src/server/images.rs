@@ -13,11 +13,11 @@ use hyper::body::Frame;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use skiff_client::IMAGE_DIGEST_HEADER;
+use skiff_kit::edge;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 
 use super::pages::{JSON, failure, not_found, page};
-use crate::host::edge;
 use crate::host::upload::{Upload, forward};
 use crate::image::gc::ImageGc;
 use crate::image::manage;

@@ -16,12 +16,12 @@ use hyper::body::Frame;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use skiff_kit::edge;
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 use tonic::body::Body;
 
 use super::pages::{TEXT, failure, not_found, page, with_body};
-use crate::host::edge;
 
 const HTML: &str = "text/html; charset=utf-8";
 /// Of one folder. The kubelet makes one entry for each pod.

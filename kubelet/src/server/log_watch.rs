@@ -9,8 +9,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use skiff_kit::fair::{Slot, Slots};
-
-use crate::host::inotify::FolderWatch;
+use skiff_kit::inotify::FolderWatch;
 
 const MAX_INSTANCES: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

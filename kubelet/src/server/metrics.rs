@@ -10,12 +10,12 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use http::{Response, StatusCode};
 use skiff_host::disk_usage::complete_disk_usage;
+use skiff_kit::edge;
 use skiff_kit::metrics::Page;
 use tonic::body::Body;
 
 use super::pages::{JSON, failure, not_found, page};
 use crate::config::Config;
-use crate::host::edge;
 use crate::metrics;
 use crate::ports::{InventoryEntry, Phase, PodRef, Runtime};
 use crate::probe::metrics::ProbeMetrics;

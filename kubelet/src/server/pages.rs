@@ -10,13 +10,13 @@ use http::{Method, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 use serde_json::json;
 use skiff_client::{Api, ListOptions, Target};
+use skiff_kit::edge;
 use skiff_proto::{FieldSelector, resource};
 use tonic::body::Body;
 
 use super::log_files;
 use super::metrics::MetricsPages;
 use crate::config::Config;
-use crate::host::edge;
 use crate::ports::{InventoryEntry, Phase};
 
 pub const JSON: &str = "application/json";

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::{Stream, StreamExt};
 use nix::sched::{CloneFlags, setns};
+use skiff_kit::edge;
 use skiff_proto::grpc::api::PortForwardOutput;
 use skiff_proto::grpc::node::node_port_forward_input::Input;
 use skiff_proto::grpc::node::{NodePortForwardInput, NodePortForwardStart};
@@ -22,7 +23,6 @@ use tonic::{Status, Streaming};
 
 use super::Service;
 use super::exec::{bad, internal};
-use crate::host::edge;
 use crate::ports::Phase;
 
 pub type PortStream = Pin<Box<dyn Stream<Item = Result<PortForwardOutput, Status>> + Send>>;

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use skiff_kit::edge;
 use skiff_proto::grpc::node::{NodeTraceRequest, NodeTraceResponse};
 use skiff_proto::model::{NodeTrace, NodeTraceSpec, NodeTraceStatus, Records, TracedContainer};
 use tonic::Status;
 
 use super::Service;
 use super::exec::{bad, internal};
-use crate::host::{edge, inspection};
+use crate::host::inspection;
 use crate::ports::Phase;
 use crate::worker::ExitRecord;
 

@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use skiff_host::file;
+use skiff_kit::edge;
 use skiff_proto::model::PersistentVolume;
 use tonic::body::Body;
 
 use super::pages::{TEXT, page};
 use super::volumes::{Outcome, VolumeEndpoint, send_archive};
 use crate::backup::transfer;
-use crate::host::edge;
 use crate::host::upload::{Upload, forward};
 use crate::ports::Phase;
 use crate::volume::claims::FENCE;

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use skiff_client::event::Recorder;
 use skiff_client::{Api, DeleteOptions, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
+use skiff_kit::edge;
 use skiff_proto::{ObjectKey, Status, resource};
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +18,6 @@ use super::manifest::StaticPod;
 use super::manifest_dir::{self, Files, ManifestDir, Reporter};
 use super::plan::{MirrorAction, PodAction, Started, resumes};
 use crate::config::Config;
-use crate::host::edge;
 use crate::orphans::Orphans;
 use crate::pod::source::is_static_uid;
 use crate::worker::Workers;

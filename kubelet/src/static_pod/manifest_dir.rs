@@ -6,20 +6,17 @@
 //! empty or still open for writing is an error, not a file without objects.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs;
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use nix::sys::inotify::{AddWatchFlags as Flags, WatchDescriptor};
 use skiff_client::event::Recorder;
 use skiff_host::disk::Disks;
+use skiff_kit::inotify::AsyncInotify;
+use skiff_kit::{bounded, edge};
 use skiff_proto::ObjectReference;
-
-use crate::host::bounded;
-use crate::host::edge;
-use crate::host::inotify::AsyncInotify;
 
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const MAX_ENTRIES: usize = 1000;

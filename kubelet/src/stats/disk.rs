@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use skiff_host::disk_usage::{DiskUsage, complete_disk_usage};
+use skiff_kit::edge;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::StatsError;
-use crate::host::edge;
 use crate::ports::Runtime;
 
 /// How long a request waits for measurements.

@@ -18,6 +18,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use skiff_kit::edge;
 use skiff_proto::grpc::node;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -25,7 +26,6 @@ use tonic::Status;
 
 use self::cgroup::Groups;
 use self::rates::{MIN_WINDOW, Rate, Samples, WINDOW};
-use crate::host::edge;
 use crate::ports::{Phase, PodRef, Runtime, RuntimeError};
 
 /// Who asks again sooner gets the same answer.

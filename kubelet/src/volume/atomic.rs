@@ -18,9 +18,9 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use skiff_host::tree::{self, AtMount};
+use skiff_kit::bounded;
 
 use super::remove;
-use crate::host::bounded;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {

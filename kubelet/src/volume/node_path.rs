@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use skiff_host::file::{self, Survives};
+use skiff_kit::bounded;
 use skiff_proto::storage::{NODE_PATH_VOLUMES, OWNER_FILE};
 
 use super::error::FolderError;
 use crate::config::Config;
-use crate::host::bounded;
 
 const RECORD_FILE: &str = "node-paths";
 const MAX_OWNER_BYTES: usize = 8 << 10;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Cache, Patch, Queue, Target, WriteOptions};
+use skiff_kit::edge;
 use skiff_kit::fair::Slots;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{
@@ -28,7 +29,6 @@ use super::folder_record::FolderRecord;
 use super::node_folder::{self, is_local, is_marked};
 use super::trash::{Trash, TrashError};
 use crate::config::Config;
-use crate::host::edge;
 use crate::volume::{self, nfs, quota};
 
 /// Volumes that are worked on at once; each takes a thread. Folders and NFS shares are counted apart, so that

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use skiff_client::Cache;
 use skiff_client::event::Recorder;
+use skiff_kit::bounded::{self, NOTE_MAX_BYTES};
+use skiff_kit::edge;
 use skiff_proto::model::{Container, FileKeySelector, Pod, Service};
 use skiff_proto::resolv_conf::{ClusterDns, ResolvConf, uses_cluster_dns};
 use skiff_requirements::Requirement;
@@ -15,8 +17,7 @@ use super::mounts::{Env, MountBuilder, SANDBOX_FILES};
 use super::objects::{Objects, references};
 use crate::config::Config;
 use crate::device::Devices;
-use crate::host::bounded::{self, NOTE_MAX_BYTES};
-use crate::host::{apparmor, edge};
+use crate::host::apparmor;
 use crate::pod::config_error::ContainerConfigError;
 use crate::pod::container::{command_line, merged_env, security};
 use crate::pod::downward::Facts;

@@ -6,8 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use skiff_kit::{bounded, edge};
+
 use crate::config::Config;
-use crate::host::{bounded, edge};
 use crate::ports::PodRef;
 
 /// The longest file name, less `.log`.

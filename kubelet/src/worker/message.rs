@@ -5,8 +5,9 @@ use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skiff_kit::{bounded, edge};
+
 use crate::host::cri_log::{Reader, Selection};
-use crate::host::{bounded, edge};
 use crate::pod::history::MESSAGE_ANNOTATION;
 use crate::ports::ContainerState;
 

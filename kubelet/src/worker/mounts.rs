@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use skiff_host::mounts;
+use skiff_kit::bounded;
 use skiff_proto::model::{Container, VolumeDevice, VolumeMount};
 
-use crate::host::bounded;
 use crate::pod::config_error::ContainerConfigError;
 use crate::pod::env::by_name;
 use crate::pod::sub_path;

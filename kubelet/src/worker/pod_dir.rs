@@ -3,10 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use skiff_kit::edge;
+
 use super::error::SyncError;
 use crate::config::Config;
 use crate::host::cgroup::Cgroups;
-use crate::host::edge;
 use crate::ports::{PodRef, Runtime};
 use crate::volume;
 

@@ -13,13 +13,13 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use skiff_kit::clock::sleep_or_forever;
+use skiff_kit::edge;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::exit_record::ExitRecord;
 use super::log_links;
 use crate::config::Config;
-use crate::host::edge;
 use crate::host::last_logs::LastLogs;
 use crate::ports::PodRef;
 

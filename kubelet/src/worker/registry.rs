@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
+use skiff_kit::edge::{self, Pauses};
 use skiff_proto::Object;
 use skiff_proto::model::Pod;
 use tokio::sync::{Notify, mpsc};
@@ -15,7 +16,6 @@ use super::exit_record::ExitRecord;
 use super::handle::{Desired, WorkerHandle};
 use super::sync::{Outcome, Worker, WorkerDeps};
 use crate::config::shutdown::Grace;
-use crate::host::edge::{self, Pauses};
 use crate::pod::plan::is_terminal;
 use crate::pod::reference::{about_pod, pod_ref};
 use crate::pod::source::is_static_uid;

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skiff_kit::edge;
+use skiff_kit::soft_limit::SoftLimit;
 use skiff_proto::model::{Pod, TracedContainer};
 
 use super::Observed;
 use super::error::SyncError;
 use super::exit_record::ExitRecord;
 use super::sync::{Worker, WorkerDeps};
-use crate::host::soft_limit::SoftLimit;
-use crate::host::{edge, inspection};
+use crate::host::inspection;
 use crate::pod::history::latest;
 use crate::pod::termination::StopRequest;
 

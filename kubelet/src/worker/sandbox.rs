@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Target};
+use skiff_kit::edge;
 use skiff_proto::model::{Pod, RuntimeClass};
 use skiff_proto::resource::RUNTIME_CLASSES;
 
@@ -18,7 +19,6 @@ use crate::config::Config;
 use crate::config::problems::DNS_UNAVAILABLE;
 use crate::host::capacity::NodeSize;
 use crate::host::cgroup::Cgroups;
-use crate::host::edge;
 use crate::host::start_limit::{Priority, StartLimit};
 use crate::host::user_namespace::{self, IdRange};
 use crate::pod::downward::Facts;

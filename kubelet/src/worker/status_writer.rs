@@ -3,18 +3,19 @@
 //! controller marks the pods of a silent node as not ready, and leaves the way back to the kubelet.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
+use skiff_kit::edge::{self, Pauses};
 use skiff_proto::model::{Pod, PodStatus};
 use skiff_proto::{Status, resource};
 use tokio::sync::watch;
 
-use crate::host::edge::{self, Pauses};
 use crate::pod::plan::is_terminal;
 use crate::pod::source::is_static;
 use crate::pod::status::conditions::{is_ours, of_others, with_current_others};

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use skiff_kit::edge;
 use skiff_proto::model::Pod;
 
 use super::containers::Containers;
 use super::error::SyncError;
 use super::stopper::signal;
 use super::{Observed, pod_logs};
-use crate::host::edge;
 use crate::pod::history::Exit;
 use crate::pod::plan::{Kill, role};
 use crate::pod::reference::find_container;

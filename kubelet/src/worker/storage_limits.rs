@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use skiff_host::disk_usage::disk_usage;
+use skiff_kit::edge;
 use skiff_proto::model::{Pod, Volume};
 
 use super::containers::ContainerDeps;
 use super::sync::Worker;
 use crate::config::Config;
-use crate::host::edge;
 use crate::pod::reference::{about_pod, pod_ref};
 use crate::pod::storage_limits::{Limits, Usage};
 use crate::pod::termination::{EVICTED, IMMEDIATE_GRACE, StopReason, is_critical};

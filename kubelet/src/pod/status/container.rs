@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use skiff_proto::Timestamp;
-use skiff_proto::go_duration;
+use skiff_kit::bounded;
 use skiff_proto::model::{
     Container, ContainerStateRunning, ContainerStateStatus, ContainerStateTerminated,
     ContainerStateWaiting, ContainerStatus, ContainerUser, LinuxContainerUser, PodStatus,
     VolumeMount, VolumeMountStatus,
 };
+use skiff_proto::{Timestamp, go_duration};
 
 use super::{Input, Waiting};
-use crate::host::bounded;
 use crate::pod::history::{Exit, USER_ANNOTATION, latest};
 use crate::pod::plan::{self, Role};
 use crate::pod::resize;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::SystemTime;
 
+use skiff_kit::bounded;
 use skiff_proto::Timestamp;
 use skiff_proto::model::{HostIp, Pod, PodStatus};
 use skiff_proto::quota::peak;
 
-use crate::host::bounded;
 use crate::pod::history::History;
 use crate::pod::probes::Results;
 use crate::pod::resize::{self, Resize};

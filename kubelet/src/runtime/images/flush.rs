@@ -6,9 +6,8 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use skiff_kit::edge;
 use tonic::Status;
-
-use crate::host::edge;
 
 /// Between two flushes while a layer is unpacked, so that little is left for the last one.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use containerd_client::types::Mount;
 use skiff_host::{rootless, tree};
+use skiff_kit::edge;
 use skiff_layer::store::{Store, blob_path};
 use skiff_layer::{Error, Layer};
 use tokio::sync::mpsc;
@@ -21,7 +22,6 @@ use tonic::Status;
 use super::super::accounts;
 use super::Resolved;
 use super::limits::{self, Allowance};
-use crate::host::edge;
 
 const QUEUED_PIECES: usize = 2;
 /// A flush affects the whole file system, so a slow download must not cause many.

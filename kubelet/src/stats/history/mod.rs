@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use skiff_host::mounts::MountTable;
+use skiff_kit::edge;
 use skiff_proto::model::{Records, RecordsQuery, VolumeUsage};
 use tracker::{Counters, Sample, Tracker};
 
@@ -16,7 +17,6 @@ use super::cgroup::Groups;
 use super::disk::{DiskCache, Target};
 use super::{StatsError, volumes};
 use crate::config::Config;
-use crate::host::edge;
 use crate::ports::{InventoryEntry, Phase, Runtime};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);

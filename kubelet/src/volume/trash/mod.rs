@@ -29,6 +29,7 @@ use skiff_host::disk_usage::{DiskUsage, disk_usage};
 use skiff_host::file::{self, Survives};
 use skiff_host::reclaimable::{self, device};
 use skiff_host::{mounts, tree};
+use skiff_kit::{bounded, edge};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{TRASH_DIR, TRASH_RETENTION, TrashEntry, parse_retention};
 use skiff_proto::{ObjectMeta, Timestamp};
@@ -38,7 +39,6 @@ use self::plan::{Candidate, Space};
 use super::{node_path, quota};
 use crate::config::Config;
 use crate::config::eviction::Resource;
-use crate::host::{bounded, edge};
 
 const ENTRY_FILE: &str = "entry.json";
 const DATA_DIR: &str = "data";

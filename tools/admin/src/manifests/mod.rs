@@ -16,21 +16,20 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use futures_util::future::BoxFuture;
+use inventory::Inventory;
+use plan::{Absences, Failures, ObjectId, Objects, text};
+use prune::Pruner;
 use serde_json::{Value, json};
 use skiff_client::event::Recorder;
 use skiff_client::{Api, FieldValidation, Patch, ResourceInfo, Target, WriteOptions};
 use skiff_host::disk::Disks;
 use skiff_kit::backoff::Backoff;
-use skiff_kubelet::host::edge;
+use skiff_kit::edge;
 use skiff_kubelet::static_pod::manifest_dir::{self, Files, ManifestDir, Reporter};
 use skiff_proto::Object;
 use skiff_proto::model::PartialObjectMetadata;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use inventory::Inventory;
-use plan::{Absences, Failures, ObjectId, Objects, text};
-use prune::Pruner;
 
 const FIELD_MANAGER: &str = "skiff-manifests";
 /// The annotations have another manager, so that an apply by one server keeps those of the others.

@@ -10,7 +10,7 @@ use futures_util::future::select_ok;
 use futures_util::{TryStreamExt, stream};
 use skiff_cli::connect::explain;
 use skiff_client::{Api, Target};
-use skiff_kubelet::host::dial;
+use skiff_kit::dial;
 use skiff_proto::resource;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};

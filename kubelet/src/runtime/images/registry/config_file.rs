@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skiff_kit::bounded;
 use skiff_kit::text::{self, Format};
 
 use super::super::manifest::sha256;
 use super::config::{ParseError, Registries, TlsSettings};
-use crate::host::bounded;
 
 const MAX_FILE_BYTES: usize = 1 << 20;
 

@@ -14,19 +14,18 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use skiff_kit::causes;
 use skiff_kit::http::{
     ClientOptions, Dialer, MAX_REDIRECTS, RedirectError, Route, read_body, redirect_location,
     resolve_redirect,
 };
 use skiff_kit::pki::Identity;
 use skiff_kit::tls::{bundle, unverified};
+use skiff_kit::{bounded, causes, dial};
 
 use super::super::pull::PullOptions;
 use super::challenge::{Challenge, refresh_form, token_url};
 use super::config::{Endpoint, Login, Registries, is_loopback};
 use super::{config_file, retry};
-use crate::host::{bounded, dial};
 use crate::ports::RegistryAuth;
 use crate::runtime::keyring::canonical_host;
 

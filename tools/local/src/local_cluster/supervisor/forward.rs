@@ -9,9 +9,8 @@ use anyhow::anyhow;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Uri;
-use skiff_kit::accept;
 use skiff_kit::http::Route;
-use skiff_kubelet::host::dial;
+use skiff_kit::{accept, dial};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 

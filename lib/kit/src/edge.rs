@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use skiff_kit::backoff::Backoff;
-use skiff_kit::panics::{self, Panicked};
 
 use super::soft_limit::SoftLimit;
+use crate::backoff::Backoff;
+use crate::panics::{self, Panicked};
 
 const THREADS_PER_PART: usize = 4;
 /// Blocking work that takes longer no longer counts toward the limit.
@@ -52,7 +52,8 @@ pub async fn blocking<T: Send + 'static>(
         let drilled = || {
             panics::drill(part, &object);
             // While pods keep coming, this thread never ends, and keeps free pages of every size.
-            skiff_kit::memory::collect_if_requested();
+            #[cfg(all(target_os = "linux", feature = "memory"))]
+            crate::memory::collect_if_requested();
             work()
         };
         panics::catch(drilled).inspect_err(|panicked| panicked.tell(part, &object))
@@ -121,7 +122,8 @@ mod tests {
     /// The paused clock stands still while a thread works, so no work counts as slow.
     #[tokio::test(start_paused = true)]
     async fn work_for_many_objects_runs_on_few_threads() {
-        use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+        use std::sync::atomic::AtomicUsize;
+        use std::sync::atomic::Ordering::SeqCst;
         static RUNNING: AtomicUsize = AtomicUsize::new(0);
         let work = || {
             let count = RUNNING.fetch_add(1, SeqCst) + 1;

@@ -27,8 +27,7 @@ pub fn read(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
 }
 
 pub fn read_text(path: &Path, max_bytes: usize) -> io::Result<String> {
-    Ok(skiff_kit::text::decode(&read(path, max_bytes)?, skiff_kit::text::Format::Commented)?
-        .into_owned())
+    Ok(crate::text::decode(&read(path, max_bytes)?, crate::text::Format::Commented)?.into_owned())
 }
 
 /// The last bytes of a file, as upstream's `tail.ReadAtMost`.
