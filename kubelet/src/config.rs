@@ -16,6 +16,7 @@ use std::time::Duration;
 use skiff_host::disk::Disks;
 use skiff_kit::bounded;
 use skiff_proto::model::Taint;
+pub use skiff_volume::config::TRASH_RETENTION;
 use tokio::sync::watch;
 
 use self::cgroups::{KUBEPODS, Layout};
@@ -33,7 +34,6 @@ pub const UPSTREAM_ROOT_DIR: &str = "/var/lib/kubelet";
 pub const STANDARD_DIRS: [&str; 4] = ["pods", "plugins", "plugins_registry", "pod-resources"];
 
 pub const LOG_ROTATION: (u64, u32) = (10 << 20, 5);
-pub const TRASH_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -199,6 +199,16 @@ impl Config {
     /// The disks of the data directory, which contains `root_dir`.
     pub fn disks(&self) -> Disks {
         Disks::of(skiff_host::file::parent(&self.root_dir))
+    }
+
+    pub fn volumes(&self) -> skiff_volume::Config {
+        skiff_volume::Config {
+            node_name: self.node_name.clone(),
+            root_dir: self.root_dir.clone(),
+            volumes_dir: self.volumes_dir.clone(),
+            trash_retention: self.trash_retention,
+            thresholds: self.eviction.disk_thresholds(&self.root_dir),
+        }
     }
 
     /// The top-level cgroup that contains all pods.

@@ -18,9 +18,9 @@ use crate::pod::network::network_key;
 use crate::pod::termination::MIN_STOP_TIMEOUT;
 use crate::ports::{Network, NetworkError, PodRef, Runtime, RuntimeError, SandboxState};
 use crate::volume;
-use crate::volume::claims::VolumesInUse;
 use crate::volume::csi;
 use crate::volume::csi::{AttachedVolumes, CsiDrivers};
+use crate::volume::users::VolumesInUse;
 use crate::worker::pod_dir::{self, POD_FILE, network_key_of};
 use crate::worker::{ExitRecord, PodLogs};
 

@@ -124,7 +124,7 @@ async fn start(
 
     tasks.spawn(eviction.holds.clone().resume_all());
     tasks.spawn(apparmor::update_default());
-    let config = node.config.clone();
+    let config = node.config.volumes();
     tokio::task::spawn_blocking(move || transfer::remove_staging(&config));
     let inputs = (eviction.admission.clone(), eviction.cgroups.clone(), node.config.clone());
     keep_running(tasks, "QoS cgroups", inputs, |(admission, cgroups, config)| {

@@ -5,3 +5,4 @@ pub mod hold;
 pub mod moves;
 mod settings;
 pub mod transfer;
+pub mod waiting_pods;

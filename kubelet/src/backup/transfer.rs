@@ -7,15 +7,16 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, TryLockError};
 
+use skiff_host::tree;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::STAGING_DIR;
+use skiff_volume::Config;
+use skiff_volume::error::FolderError;
 
-use crate::config::Config;
-use crate::volume::claims::VolumesInUse;
-use crate::volume::error::FolderError;
 use crate::volume::folder_record::FolderRecord;
 use crate::volume::trash::{Trash, TrashError};
-use crate::volume::{self, node_folder, node_path};
+use crate::volume::users::VolumesInUse;
+use crate::volume::{directory, node_path};
 
 /// Its holder owns `STAGING_DIR`.
 static STAGING_LOCK: Mutex<()> = Mutex::new(());
@@ -45,7 +46,7 @@ pub fn source(
     config: &Config,
     volume: &PersistentVolume,
 ) -> Result<Option<PathBuf>, TransferError> {
-    let dir = node_folder::mounted_folder(volume, config)?;
+    let dir = directory::mounted_folder(volume, config)?;
     let record = FolderRecord::read(config, volume, &dir).map_err(failed("check", &dir))?;
     if record.was_made() && !dir.exists() {
         return Err(FolderError::Gone { folder: dir, claim: Box::default() }.into());
@@ -62,7 +63,7 @@ pub fn restore(
     (trash, archive): (&Trash, &mut dyn Read),
 ) -> Result<Vec<String>, TransferError> {
     let name = &volume.metadata.name;
-    let dir = node_folder::mounted_folder(volume, config)?;
+    let dir = directory::mounted_folder(volume, config)?;
     let record = writable_record(config, volume, &dir)?;
     // A pod that waits for a missing directory has the volume too, and starts once it is back.
     let check_unused = |has_pods: bool| match has_pods && dir.exists() {
@@ -77,7 +78,7 @@ pub fn restore(
     let staging = dir.with_file_name(STAGING_DIR);
     let staged = staging.join("volume");
     let mut replace = || {
-        volume::remove(&staging).map_err(failed("remove", &staging))?;
+        tree::remove(&staging).map_err(failed("remove", &staging))?;
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&staging);
         created.map_err(failed("create", &staging))?;
         let warning = skiff_archive::restore(&staged, |sink| skiff_archive::decode(archive, sink))?;
@@ -93,7 +94,7 @@ pub fn restore(
         Ok(warning.map(|text| format!("Warning: {text}")).into_iter().chain(kept).collect())
     };
     let replaced = replace();
-    let removed = volume::remove(&staging).map_err(failed("remove", &staging));
+    let removed = tree::remove(&staging).map_err(failed("remove", &staging));
     replaced.and_then(|lines| removed.map(|()| lines))
 }
 
@@ -106,7 +107,7 @@ pub fn undelete(
     (trash, id): (&Trash, &str),
     is_idle: &dyn Fn(&BTreeSet<String>) -> bool,
 ) -> Result<Option<String>, TransferError> {
-    let dir = node_folder::mounted_folder(volume, config)?;
+    let dir = directory::mounted_folder(volume, config)?;
     let record = writable_record(config, volume, &dir)?;
     let replaced = trash.take(id, (volume, &dir), |move_data| {
         // A pod that waits for a missing directory has the volume too, and starts once it is back.
@@ -145,7 +146,7 @@ pub fn remove_staging(config: &Config) {
     let used = node_path::used(&config.root_dir).into_iter().filter(|used| used.is_own());
     for dir in used.map(|used| used.volumes_dir()).chain([config.volumes_dir.clone()]) {
         let staging = dir.join(STAGING_DIR);
-        if let Err(error) = volume::remove(&staging) {
+        if let Err(error) = tree::remove(&staging) {
             tracing::warn!("cannot remove {}: {error}", staging.display());
         }
     }

@@ -1,9 +1,10 @@
 //! Eviction thresholds and reserved resources, in the syntax of upstream's flags. Pure.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+pub use skiff_kit::amount::Amount;
 use skiff_proto::Quantity;
 use skiff_proto::go_duration::GoDuration;
 
@@ -145,21 +146,6 @@ impl Resource {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Amount {
-    Absolute(i64),
-    Percent(f64),
-}
-
-impl Amount {
-    pub fn of(self, capacity: i64) -> i64 {
-        match self {
-            Self::Absolute(amount) => amount,
-            Self::Percent(percent) => (capacity as f64 * percent / 100.0) as i64,
-        }
-    }
-}
-
 /// One threshold with all its settings.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Threshold {
@@ -280,6 +266,24 @@ impl Settings {
             Some(threshold(*entry, lookup(&self.soft_grace_periods.0, entry.0)?))
         });
         hard.chain(allocatable).chain(soft).collect()
+    }
+
+    /// The thresholds of file systems, each with a directory on the one that it watches.
+    pub fn disk_thresholds(&self, root_dir: &Path) -> Vec<skiff_volume::config::Threshold> {
+        let mut found = Vec::new();
+        for Threshold { signal, amount, .. } in self.thresholds() {
+            let resource = match signal.resource() {
+                Resource::Storage => skiff_volume::config::Resource::Storage,
+                Resource::Inodes => skiff_volume::config::Resource::Inodes,
+                Resource::Memory | Resource::Pids => continue,
+            };
+            let dir = match (signal, &self.image_dir) {
+                (Signal::ImageFs | Signal::ImageFsInodes, Some(images)) => images.clone(),
+                _ => root_dir.to_owned(),
+            };
+            found.push(skiff_volume::config::Threshold { dir, resource, amount });
+        }
+        found
     }
 
     /// What all pods together may use.

@@ -13,12 +13,12 @@ use skiff_kit::edge;
 use skiff_proto::model::StorageClass;
 use skiff_proto::storage::{self, LOCAL, NODE_PATHS, NodePathStatus, VOLUME_SIZES, VOLUMES_FREE};
 use skiff_proto::{Quantity, resource};
+use skiff_volume::error::FolderError;
 use tokio::sync::{Notify, watch};
 
 use super::driver::NodeDeps;
 use crate::host::capacity::Room;
 use crate::pod::reference::about_node;
-use crate::volume::error::FolderError;
 use crate::volume::trash::Trash;
 use crate::volume::{node_path, quota};
 
@@ -145,7 +145,7 @@ fn measure(
 ) -> BTreeMap<String, Result<(Room, bool), FolderError>> {
     paths.extend(node_path::used(&deps.config.root_dir).into_iter().map(|used| used.node_path));
     let measure = |path: &str| {
-        node_path::check(&deps.config, path)?;
+        node_path::check(&deps.config.volumes(), path)?;
         let dir = node_path::volumes_dir(path);
         access(if dir.exists() { &*dir } else { Path::new(path) }, AccessFlags::W_OK)
             .map_err(|error| FolderError::NodePath(path.to_owned(), error.desc().to_owned()))?;

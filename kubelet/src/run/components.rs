@@ -12,6 +12,7 @@ use crate::admission::pressure::NodePressure;
 use crate::admission::{Admission, Capacity};
 use crate::backup::hold::Holds;
 use crate::backup::moves::Moves;
+use crate::backup::waiting_pods::WaitingPods;
 use crate::config::Config;
 use crate::config::eviction::Resources;
 use crate::device::Devices;
@@ -35,11 +36,12 @@ use crate::server::{self, Endpoints, NodeServer};
 use crate::static_pod::{StaticPodManager, StaticPods};
 use crate::stats::Stats;
 use crate::stats::history::UsageHistory;
-use crate::volume::claims::VolumesInUse;
+use crate::volume::claims;
 use crate::volume::csi::{AttachedVolumes, CsiDrivers};
 use crate::volume::reclaim::LocalVolumes;
 use crate::volume::tokens::Tokens;
 use crate::volume::trash::Trash;
+use crate::volume::users::VolumesInUse;
 use crate::worker::{
     AllocationDeps, Configurer, ContainerDeps, CsiRequests, Objects, PodImages, PodLogs,
     SandboxDeps, VolumeDeps, WorkerDeps, Workers,
@@ -81,13 +83,15 @@ pub fn build(
     let holds =
         Arc::new(Holds::new(runtime.clone(), config.clone(), recorder.clone(), shutdown.clone()));
     let volumes_in_use = Arc::<VolumesInUse>::default();
-    volumes_in_use.restore(&config.root_dir.join("pods"));
+    claims::restore_users(&volumes_in_use, &config.root_dir.join("pods"));
     let logs = PodLogs::restore(config.clone());
-    let trash = Arc::new(Trash::new(config.clone()));
+    let volume_config = Arc::new(config.volumes());
+    let trash = Arc::new(Trash::new(volume_config.clone()));
     let moves = Moves::restore(
         api.clone(),
-        config.clone(),
+        volume_config.clone(),
         volumes_in_use.clone(),
+        Arc::new(WaitingPods { api: api.clone(), node_name: config.node_name.clone() }),
         trash.clone(),
         shutdown.clone(),
     );
@@ -156,7 +160,8 @@ pub fn build(
             })
         }),
         volumes: Arc::new(with_clones!(VolumeEndpoint {
-            api, runtime, config, holds, moves, volumes_in_use, trash, workers
+            api, runtime, holds, moves, volumes_in_use, trash, workers;
+            config: volume_config
         }))
     });
     with_clones!(Components {

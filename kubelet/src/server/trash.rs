@@ -26,9 +26,9 @@ use super::volumes::{Outcome, VolumeEndpoint, send_archive};
 use crate::backup::transfer;
 use crate::host::upload::{Upload, forward};
 use crate::ports::Phase;
-use crate::volume::claims::FENCE;
-use crate::volume::node_folder::mounted_folder;
+use crate::volume::directory::mounted_folder;
 use crate::volume::trash::{MAX_ENTRY_BYTES, Trash};
+use crate::volume::users::FENCE;
 use crate::worker::Pause;
 
 /// How long a pod's worker may take to finish its current step.

@@ -9,20 +9,19 @@ use std::path::{Path, PathBuf};
 use skiff_host::disk_usage::disk_usage;
 use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
+use skiff_volume::Config;
+use skiff_volume::error::{DirectoryError, FolderError};
 
-use super::error::{FolderError, MountError};
+use super::directory::{checked_record, make_dir, mounted_folder, shared_mode};
 use super::folder_record::FolderRecord;
-use super::node_folder::{checked_record, mounted_folder};
 use super::trash::{Trash, TrashError};
-use super::{make_dir, shared_mode};
-use crate::config::Config;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CloneError {
     #[error(transparent)]
     Folder(#[from] FolderError),
     #[error(transparent)]
-    Mount(#[from] MountError),
+    Directory(#[from] DirectoryError),
     #[error(transparent)]
     Trash(#[from] TrashError),
     #[error(transparent)]
@@ -106,9 +105,7 @@ mod tests {
     #[test]
     fn a_clone_is_complete_or_missing() {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut config = Config::new("n", [192, 0, 2, 1].into());
-        (config.root_dir, config.volumes_dir) = (dir.path().join("root"), dir.path().join("v"));
-        config.eviction.hard = Default::default();
+        let config = Config { volumes_dir: dir.path().join("v"), ..Config::new("n", dir.path()) };
         let (config, at) = (Arc::new(config), |path: &str| dir.path().join("v").join(path));
         let (trash, source) = (Trash::new(config.clone()), volume("source", FOLDER_MADE));
         // `meanwhile` runs between the copy and its rename, and returns whether the source remains.

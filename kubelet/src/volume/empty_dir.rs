@@ -3,9 +3,9 @@
 use skiff_host::mounts;
 use skiff_proto::model::EmptyDirVolume;
 
+use super::directory::{make_dir, shared_mode};
 use super::error::MountError;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{make_dir, shared_mode};
 use crate::pod::resources;
 
 pub struct EmptyDir;

@@ -4,12 +4,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use skiff_host::disk::NotMounted;
 use skiff_host::rootless::UnmappedId;
-use skiff_proto::{ObjectReference, Status};
+use skiff_proto::Status;
+use skiff_volume::error::{DirectoryError, FolderError};
 
 use super::files::POD_MAX_BYTES;
-use super::folder_record::ADOPT;
+use super::users::Unavailable;
 use crate::host::rpc::DriverError;
 use crate::pod::downward::FieldError;
 use crate::ports::RuntimeError;
@@ -111,6 +111,24 @@ impl VolumeError {
     }
 }
 
+impl From<DirectoryError> for MountError {
+    fn from(error: DirectoryError) -> Self {
+        match error {
+            DirectoryError::Folder(error) => Self::Folder(error),
+            DirectoryError::Io { operation, path, why } => Self::Io { operation, path, why },
+        }
+    }
+}
+
+impl From<Unavailable> for MountError {
+    fn from(error: Unavailable) -> Self {
+        match error {
+            Unavailable::Moving => FolderError::Moving.into(),
+            Unavailable::InUse => Self::InUse,
+        }
+    }
+}
+
 impl MountError {
     /// For `map_err`.
     pub fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -186,41 +204,4 @@ pub enum IscsiError {
     Program(#[from] DiskError),
     #[error("failed to access the node's iSCSI records or devices: {0}")]
     Io(#[from] io::Error),
-}
-
-/// Why a volume that is a folder of the node cannot be had here.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FolderError {
-    #[error("the volume is a directory on node {0:?}, not on this node")]
-    OtherNode(String),
-    #[error("the volume is being moved to another node")]
-    Moving,
-    #[error(transparent)]
-    NotMounted(#[from] NotMounted),
-    #[error(
-        "the volume's directory {} is missing on this node: restore it (mount its disk, finish its migration, or run `skiff backup restore --claim`), or delete the claim to start without its data", .folder.display()
-    )]
-    Gone { folder: PathBuf, claim: Box<ObjectReference> },
-    #[error(
-        "the directory {} contains data that does not belong to volume {volume}: move or remove the directory on this node to start empty, or run `skiff annotate pv {volume} {ADOPT}=yes` to use the data, which the volume's reclaim policy ({policy}) then applies to", .folder.display()
-    )]
-    Occupied { folder: PathBuf, volume: String, policy: String, claim: Box<ObjectReference> },
-    #[error(
-        "mount option {0:?} is not supported for a directory volume (supported: ro, noexec, nosuid, nodev, noatime, nodiratime, relatime, strictatime): remove it from mountOptions of the PersistentVolume and of its StorageClass"
-    )]
-    MountOption(String),
-    #[error("create {path}: no space left on device: free up space on this node's disk")]
-    Full { path: String, claim: Box<ObjectReference> },
-    #[error("the nodePath {0} does not exist on this node: create it")]
-    NoNodePath(String),
-    #[error("cannot use the nodePath {0}: {1}")]
-    NodePath(String, String),
-    #[error("the volume is a clone that does not have its files yet")]
-    Cloning,
-    #[error("volumeHandle {0:?} is not a valid directory name")]
-    Handle(String),
-    #[error("the StorageClass's mode {0:?} must be octal, such as 0770")]
-    Mode(String),
-    #[error("the StorageClass's owner {0:?} must be numeric, such as 1000:1000")]
-    Owner(String),
 }

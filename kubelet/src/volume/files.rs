@@ -10,8 +10,8 @@ use skiff_host::mounts;
 use skiff_proto::model::{KeyToPath, VolumeMount};
 
 use super::atomic::{self, File, Payload};
+use super::directory::make_dir;
 use super::error::MountError;
-use super::make_dir;
 use super::plugin::{Mounted, Request};
 
 const DEFAULT_MODE: u32 = 0o644;

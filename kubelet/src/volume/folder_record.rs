@@ -11,17 +11,18 @@ use std::path::{Path, PathBuf};
 
 use skiff_host::file::{self, sync_entry};
 use skiff_proto::model::PersistentVolume;
-use skiff_proto::storage::{Location, PROVISIONED_BY};
-
-use super::node_folder::is_marked;
-use crate::config::Config;
-
-/// On a volume, `yes`, written by a user: whatever is in its folder is its data from now on.
-pub const ADOPT: &str = "skiff.dev/adopt-folder";
+use skiff_proto::storage::{FOLDER_MADE, Location, PROVISIONED_BY};
+use skiff_volume::Config;
+use skiff_volume::error::ADOPT;
 
 /// The record of a volume's directory in a `nodePath`, where names are not unique on the node.
 pub fn node_path_record(root_dir: &Path, dir: &Path) -> PathBuf {
     root_dir.join("node-path-folders").join(dir.strip_prefix("/").unwrap_or(dir))
+}
+
+/// Whether the API knows that the volume's folder was made. That record survives the loss of the host.
+pub fn is_marked(volume: &PersistentVolume) -> bool {
+    volume.metadata.annotations.contains_key(FOLDER_MADE)
 }
 
 /// The record of one folder, as one volume sees it.
@@ -125,7 +126,7 @@ impl<'a> FolderRecord<'a> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use skiff_proto::storage::{FOLDER_MADE, LOCAL};
+    use skiff_proto::storage::LOCAL;
 
     use super::*;
 
@@ -135,8 +136,8 @@ mod tests {
         // `created` is the volume's time, before or after the record's. Expected: own, and made.
         let check = |folder: &str, record: Option<&str>, created: &str, said: &str, expected| {
             let dir = tempfile::tempdir().expect("a folder");
-            let mut config = Config::new("n1", [10, 0, 0, 1].into());
-            config.root_dir = dir.path().to_owned();
+            let config =
+                Config { root_dir: dir.path().to_owned(), ..Config::new("n1", dir.path()) };
             fs::create_dir(dir.path().join("folders")).expect("creates");
             if let Some(name) = record {
                 fs::write(dir.path().join("folders").join(folder), name).expect("writes");

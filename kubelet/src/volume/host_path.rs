@@ -6,8 +6,9 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Component, Path};
 
 use skiff_proto::model::HostPathVolume;
+use skiff_volume::error::FolderError;
 
-use super::error::{FolderError, MountError};
+use super::error::MountError;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use crate::host::cni_dirs::STANDARD_CONF_DIR;
 

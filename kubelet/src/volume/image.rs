@@ -5,8 +5,8 @@ use std::{io, thread};
 
 use skiff_host::mounts;
 
+use super::directory::make_dir;
 use super::error::MountError;
-use super::make_dir;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use crate::host::overlay::lay_over;
 

@@ -14,7 +14,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 pub use skiff_host::tree::remove;
@@ -31,6 +30,7 @@ pub mod claims;
 mod clone;
 mod config_map;
 pub mod csi;
+pub mod directory;
 mod disk;
 mod downward_api;
 mod empty_dir;
@@ -53,6 +53,7 @@ mod secret;
 pub mod tokens;
 pub mod trash;
 mod unmapped_id;
+pub mod users;
 
 pub use error::{MountError, VolumeError};
 pub use plugin::{Mounted, Plugin, Request, Spec};
@@ -263,34 +264,6 @@ pub fn empty(folder: &Path) -> io::Result<()> {
         return Err(io::Error::other(why));
     }
     tree::empty(folder)
-}
-
-/// Of a folder that the containers of a pod write to; with a group, what they make is the group's.
-fn shared_mode(group: Option<u32>) -> u32 {
-    if group.is_some() { 0o2777 } else { 0o777 }
-}
-
-/// A folder with its mode and its group. Until it has them it is nobody's, without any mode; so whoever is
-/// killed meanwhile knows where to go on.
-fn make_dir(path: &Path, mode: u32, group: Option<u32>) -> Result<(), MountError> {
-    let is_whole = |found: fs::Metadata| found.is_dir() && found.mode() & 0o777 != 0;
-    if fs::metadata(path).is_ok_and(is_whole) {
-        return Ok(());
-    }
-    if let Some(above) = path.parent() {
-        fs::create_dir_all(above).map_err(MountError::io("create", above))?;
-    }
-    match fs::DirBuilder::new().mode(0o0).create(path) {
-        Err(why) if why.kind() != ErrorKind::AlreadyExists || !path.is_dir() => {
-            return Err(MountError::io("create", path)(why));
-        }
-        _ => {}
-    }
-    if group.is_some() {
-        chown(path, None, group).map_err(MountError::io("change the group of", path))?;
-    }
-    fs::set_permissions(path, fs::Permissions::from_mode(mode))
-        .map_err(MountError::io("set the mode of", path))
 }
 
 #[cfg(test)]

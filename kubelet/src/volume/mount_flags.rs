@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
+use skiff_volume::error::FolderError;
 
-use super::error::{FolderError, MountError};
+use super::error::MountError;
 use super::plugin::Mounted;
 
 /// What a bind mount can have apart from its file system, and the options that take each back.

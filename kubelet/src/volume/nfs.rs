@@ -15,8 +15,8 @@ use skiff_host::mounts::MountTable;
 use skiff_host::tree;
 use skiff_proto::model::NfsVolume;
 
+use super::directory::make_dir;
 use super::error::MountError;
-use super::make_dir;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 
 const PORT: u16 = 2049;

@@ -16,15 +16,18 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use skiff_host::mounts;
+use skiff_proto::Quantity;
 use skiff_proto::model::PersistentVolume;
-use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_NODE, Location, pending_clone_source};
-use skiff_proto::{ObjectReference, Quantity};
+use skiff_proto::storage::{LOCAL, pending_clone_source};
+use skiff_volume::error::FolderError;
 
-use super::error::{FolderError, MountError};
+use super::directory::{
+    checked_record, claim, folder, has_data, is_local, make_dir, mounted_folder, shared_mode,
+};
+use super::error::MountError;
 use super::folder_record::FolderRecord;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{disk, make_dir, mount_flags, node_path, ownership, quota, shared_mode};
-use crate::config::Config;
+use super::{disk, mount_flags, ownership, quota};
 
 /// Follows the volume's name in the pod, which has no dot, in the name of a disk's mount point.
 pub const DISK_SUFFIX: &str = ".disk";
@@ -46,12 +49,13 @@ impl Plugin for SkiffLocal {
 
     fn set_up(&self, request: &Request<'_>) -> Result<Mounted, MountError> {
         let volume = request.spec.persistent.ok_or(MountError::NoPlugin)?;
-        let folder = mounted_folder(volume, request.config)?;
+        let config = request.config.volumes();
+        let folder = mounted_folder(volume, &config)?;
         mount_flags::check(&volume.spec.mount_options)?;
         if pending_clone_source(volume).is_some() {
             return Err(FolderError::Cloning.into());
         }
-        let record = checked_record(request.config, volume, &folder)?;
+        let record = checked_record(&config, volume, &folder)?;
         make(request, &folder, &record).map_err(|error| match error {
             MountError::Io { path, why, .. } if why.kind() == ErrorKind::StorageFull => {
                 FolderError::Full { path, claim: claim(volume) }.into()
@@ -65,7 +69,7 @@ impl Plugin for SkiffLocal {
     }
 
     fn reconstruct(&self, request: &Request<'_>) -> Option<Mounted> {
-        handed_over(request, folder(request.spec.persistent?, request.config).ok()?)
+        handed_over(request, folder(request.spec.persistent?, &request.config.volumes()).ok()?)
     }
 }
 
@@ -101,24 +105,6 @@ impl Plugin for Local {
     fn reconstruct(&self, request: &Request<'_>) -> Option<Mounted> {
         let mounted = Some(disk_dir(request)).filter(|dir| mounts::is_mounted(dir));
         handed_over(request, mounted.or_else(|| prepared(&request.spec))?)
-    }
-}
-
-/// Whether it is a volume of `skiff-local`.
-pub fn is_local(volume: &PersistentVolume) -> bool {
-    volume.spec.csi.as_ref().is_some_and(|csi| csi.driver == LOCAL)
-}
-
-/// Whether the API knows that the volume's folder was made. That record survives the loss of the host.
-pub fn is_marked(volume: &PersistentVolume) -> bool {
-    volume.metadata.annotations.contains_key(FOLDER_MADE)
-}
-
-fn has_data(folder: &Path) -> Result<bool, MountError> {
-    match fs::read_dir(folder) {
-        Ok(mut files) => Ok(files.next().is_some()),
-        Err(why) if why.kind() == ErrorKind::NotFound => Ok(false),
-        Err(why) => Err(MountError::io("list", folder)(why)),
     }
 }
 
@@ -162,56 +148,6 @@ fn parse_owner(owner: &str) -> Option<(u32, Option<u32>)> {
 
 fn prepared(spec: &Spec<'_>) -> Option<PathBuf> {
     spec.persistent?.spec.local.as_ref().map(|local| PathBuf::from(&local.path))
-}
-
-/// The directory of a `skiff-local` volume, which is an entry of a volumes directory.
-pub fn folder(volume: &PersistentVolume, config: &Config) -> Result<PathBuf, FolderError> {
-    let handle = volume.spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
-    let home = volume.metadata.labels.get(LOCAL_NODE).map_or("", String::as_str);
-    if home != config.node_name {
-        return Err(FolderError::OtherNode(home.to_owned()));
-    }
-    match Location::of(volume).ok_or_else(|| FolderError::Handle(handle.to_owned()))? {
-        Location { node_path: Some(path), name } => Ok(node_path::volumes_dir(path).join(name)),
-        Location { node_path: None, name } => Ok(config.volumes_dir.join(name)),
-    }
-}
-
-/// Like [`folder`], but fails while the disk is not mounted or the `nodePath` is unusable. Blocking.
-pub fn mounted_folder(volume: &PersistentVolume, config: &Config) -> Result<PathBuf, FolderError> {
-    let dir = folder(volume, config)?;
-    if let Some(path) = Location::of(volume).and_then(|location| location.node_path) {
-        node_path::prepare(config, path)?;
-    }
-    config.disks().require(&dir)?;
-    Ok(dir)
-}
-
-/// Fails if the volume's directory was lost, or has the data of another volume. Blocking.
-pub fn checked_record<'a>(
-    config: &Config,
-    volume: &'a PersistentVolume,
-    dir: &'a Path,
-) -> Result<FolderRecord<'a>, MountError> {
-    // Read before the record, which another pod of this volume writes before any data.
-    let has_data = has_data(dir)?;
-    let record = FolderRecord::read(config, volume, dir);
-    let record = record.map_err(MountError::io("read the record of", dir))?;
-    let folder = dir.to_owned();
-    // Its disk may not be mounted, and an empty directory would be taken for the data.
-    if record.was_made() && !dir.exists() {
-        return Err(FolderError::Gone { folder, claim: claim(volume) }.into());
-    }
-    if has_data && !record.is_own() {
-        let policy = volume.spec.persistent_volume_reclaim_policy.clone();
-        let (claim, volume) = (claim(volume), volume.metadata.name.clone());
-        return Err(FolderError::Occupied { folder, volume, policy, claim }.into());
-    }
-    Ok(record)
-}
-
-fn claim(volume: &PersistentVolume) -> Box<ObjectReference> {
-    Box::new(volume.spec.claim_ref.clone().unwrap_or_default())
 }
 
 fn disk_dir(request: &Request<'_>) -> PathBuf {
@@ -273,28 +209,4 @@ fn expose(source: &Path, target: &Path) -> std::io::Result<()> {
 fn handed_over(request: &Request<'_>, folder: PathBuf) -> Option<Mounted> {
     let folder = Some(folder).filter(|folder| mounts::is_same(folder, &exposed_path(request)))?;
     mount_flags::mounted(folder, mount_options(request)).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_volume_is_where_it_says_and_never_elsewhere() {
-        let check = |node: &str, handle: &str, expected: Result<&str, FolderError>| {
-            let volume = json!({"metadata": {"name": "v", "labels": {LOCAL_NODE: "n1"}},
-                                "spec": {"csi": {"driver": LOCAL, "volumeHandle": handle}}});
-            let volume = serde_json::from_value(volume).expect("a volume");
-            let found = folder(&volume, &Config::new(node, [10, 0, 0, 1].into()));
-            assert_eq!(found, expected.map(PathBuf::from), "{handle}");
-        };
-        check("n1", "pvc-1", Ok("/var/lib/skiff/volumes/pvc-1"));
-        check("n1", "/hdd/skiff-volumes/pvc-1", Ok("/hdd/skiff-volumes/pvc-1"));
-        for bad in ["", ".", "..", "/", "/etc", "a/b", "../kubelet", "a/", "./a", ".trash"] {
-            check("n1", bad, Err(FolderError::Handle(bad.into())));
-        }
-        check("n2", "pvc-1", Err(FolderError::OtherNode("n1".into())));
-    }
 }

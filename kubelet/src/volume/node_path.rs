@@ -18,9 +18,8 @@ use parking_lot::Mutex;
 use skiff_host::file::{self, Survives};
 use skiff_kit::bounded;
 use skiff_proto::storage::{NODE_PATH_VOLUMES, OWNER_FILE};
-
-use super::error::FolderError;
-use crate::config::Config;
+use skiff_volume::Config;
+use skiff_volume::error::FolderError;
 
 const RECORD_FILE: &str = "node-paths";
 const MAX_OWNER_BYTES: usize = 8 << 10;
@@ -149,11 +148,8 @@ mod tests {
     fn a_node_path_exists_is_not_nested_and_has_one_owner() {
         let dir = tempfile::tempdir().expect("a directory");
         let at = |name: &str| dir.path().join(name).display().to_string();
-        let node = |name: &str| {
-            let mut config = Config::new(name, [192, 0, 2, 1].into());
-            (config.root_dir, config.volumes_dir) = (at(name).into(), at("volumes").into());
-            config
-        };
+        let node =
+            |name: &str| Config { root_dir: at(name).into(), ..Config::new(name, dir.path()) };
         let error = |name: &str, path: &str| {
             prepare(&node(name), &at(path)).expect_err("is rejected").to_string()
         };

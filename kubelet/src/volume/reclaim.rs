@@ -20,14 +20,15 @@ use skiff_proto::storage::{
     FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, VOLUME_PROTECTION, pending_clone_source,
 };
 use skiff_proto::{LabelSelector, ObjectKey, Quantity, Status, resource};
+use skiff_volume::error::FolderError;
 use tokio_util::sync::CancellationToken;
 
-use super::claims::VolumesInUse;
 use super::clone::{self, CloneError};
-use super::error::FolderError;
-use super::folder_record::FolderRecord;
-use super::node_folder::{self, is_local, is_marked};
+use super::directory;
+use super::directory::is_local;
+use super::folder_record::{FolderRecord, is_marked};
 use super::trash::{Trash, TrashError};
+use super::users::VolumesInUse;
 use crate::config::Config;
 use crate::volume::{self, nfs, quota};
 
@@ -87,12 +88,12 @@ impl LocalVolumes {
         if !is_local(volume) {
             return Ok(());
         }
-        let (folder, size) = (node_folder::folder(volume, &self.config)?, size(volume));
+        let (folder, size) = (directory::folder(volume, &self.config.volumes())?, size(volume));
         let shown = folder.display().to_string();
-        let (config, own, at) = (self.config.clone(), volume.clone(), folder.clone());
+        let (config, own, at) = (self.config.volumes(), volume.clone(), folder.clone());
         let has_folder = move || {
             // Also records the disk of a volume whose pods started under an earlier release.
-            if node_folder::mounted_folder(&own, &config).is_err() {
+            if directory::mounted_folder(&own, &config).is_err() {
                 return Ok(false);
             }
             let record = FolderRecord::read(&config, &own, &at)?;
@@ -158,8 +159,8 @@ impl LocalVolumes {
 
     /// With any policy but `Delete` the folder stays, for whoever wants the data. So does the folder of another volume.
     async fn remove(&self, volume: &PersistentVolume) -> Result<(), ReclaimError> {
-        let folder = node_folder::folder(volume, &self.config)?;
-        let (config, shown) = (self.config.clone(), folder.display().to_string());
+        let folder = directory::folder(volume, &self.config.volumes())?;
+        let (config, shown) = (self.config.volumes(), folder.display().to_string());
         let (own, trash) = (volume.clone(), self.trash.clone());
         let remove = move || {
             let record = FolderRecord::read(&config, &own, &folder)?;
@@ -167,7 +168,7 @@ impl LocalVolumes {
                 return Ok("kept".to_owned());
             }
             // The data would be back at the next mount, without a volume.
-            match node_folder::mounted_folder(&own, &config) {
+            match directory::mounted_folder(&own, &config) {
                 Ok(_) | Err(FolderError::NoNodePath(_)) => {}
                 Err(error) => return Err(io::Error::other(error)),
             }
@@ -269,7 +270,8 @@ impl Reclaimer<'_> {
         source: &str,
     ) -> Result<(), ReclaimError> {
         let (node, volume, name) = (self.node, entry.value.clone(), entry.object.name());
-        let (config, trash, cache) = (node.config.clone(), node.trash.clone(), self.cache.clone());
+        let (config, trash, cache) =
+            (node.config.volumes(), node.trash.clone(), self.cache.clone());
         let key = ObjectKey::new("", source);
         let copy = move || {
             // A volume's files are erased only after this cache has shown its deletion.

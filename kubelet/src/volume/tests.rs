@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use skiff_proto::storage::{LOCAL, LOCAL_NODE};
 
 use super::claims::Claimed;
+use super::directory::make_dir;
 use super::*;
 use crate::volume::tokens::TokenRequest;
 

@@ -11,6 +11,7 @@ use skiff_client::{Api, Queue};
 use skiff_kit::edge;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::{PersistentVolume, Pod};
+use skiff_volume::error::FolderError;
 use tokio::sync::Notify;
 
 use super::error::SyncError;
@@ -25,11 +26,13 @@ use crate::pod::resize;
 use crate::pod::status::Waiting;
 use crate::pod::sync::VolumeStage;
 use crate::ports::{PodRef, Runtime};
-use crate::volume::claims::{self, Claimed, VOLUMES_NOTE, VolumesInUse};
+use crate::volume::claims::{self, Claimed, VOLUMES_NOTE};
 use crate::volume::csi::CsiDrivers;
-use crate::volume::error::FolderError;
 use crate::volume::tokens::Tokens;
-use crate::volume::{self, Lookups, MountError, MountedVolumes, Sources, VolumeError, node_folder};
+use crate::volume::users::VolumesInUse;
+use crate::volume::{
+    self, Lookups, MountError, MountedVolumes, Sources, VolumeError, directory, folder_record,
+};
 
 /// Kubernetes republishes a volume at each periodic sync of its pod.
 const REPUBLISH_PERIOD: Duration = Duration::from_secs(60);
@@ -183,7 +186,7 @@ impl Volumes {
         }
         let persistent = claims.values().map(|claimed| &claimed.volume);
         let unmarked =
-            persistent.filter(|v| node_folder::is_local(v) && !node_folder::is_marked(v));
+            persistent.filter(|v| directory::is_local(v) && !folder_record::is_marked(v));
         let unmarked: Vec<_> = unmarked.map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
         let mut lookups = Lookups { config_maps, secrets, tokens, claims, ..Lookups::default() };
         lookups.image_layers = self.image_layers(&used).await.map_err(failed)?;
@@ -238,7 +241,7 @@ impl Volumes {
             let Some(persistent) = persistent else { continue };
             check_volume_mode(pod, &volume.name, &persistent).map_err(failed)?;
             let taken = self.deps.volumes_in_use.take(&persistent, &self.pod_ref.uid, &self.wake);
-            taken.map_err(failed)?;
+            taken.map_err(|why| failed(why.into()))?;
             let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|c| c.read_only);
             found.insert(volume.name.clone(), Claimed { volume: persistent, read_only });
         }

@@ -2,6 +2,7 @@
 
 pub mod accept;
 pub mod address;
+pub mod amount;
 pub mod backoff;
 #[cfg(target_os = "linux")]
 pub mod bounded;

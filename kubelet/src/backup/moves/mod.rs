@@ -19,28 +19,29 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fs, ops};
 
+use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use skiff_client::{Api, DeleteOptions, ListOptions, Patch, Target, WriteOptions};
+use skiff_client::{Api, ListOptions, Patch, Target, WriteOptions};
 use skiff_host::file::{self, Survives};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::edge;
-use skiff_proto::model::{PersistentVolume, Pod};
-use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
-use skiff_proto::storage::{LOCAL_NODE, MOVE, claim_name};
+use skiff_proto::model::PersistentVolume;
+use skiff_proto::resource::PERSISTENT_VOLUMES;
+use skiff_proto::storage::{LOCAL_NODE, MOVE};
 use skiff_proto::{FieldSelector, Status};
+use skiff_volume::Config;
+use skiff_volume::error::FolderError;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::plan::{Record, Step};
 use super::transfer::{self, TransferError};
-use crate::config::Config;
-use crate::volume::claims::{FENCE, VolumesInUse};
-use crate::volume::error::FolderError;
+use crate::volume::directory;
 use crate::volume::folder_record::FolderRecord;
-use crate::volume::node_folder;
 use crate::volume::trash::{Trash, TrashError};
+use crate::volume::users::{FENCE, VolumesInUse};
 
 const MAX_ID_CHARS: usize = 64;
 /// A command that was just killed may still seem to be connected.
@@ -92,10 +93,18 @@ impl From<Status> for MoveError {
 
 type Result<T> = std::result::Result<T, MoveError>;
 
+/// What runs on this node and uses its volumes.
+#[async_trait]
+pub trait Workloads: Send + Sync {
+    /// Has the users of a volume that is now on another node start again there.
+    async fn relocate(&self, volume: &PersistentVolume) -> Result<()>;
+}
+
 pub struct Moves {
     api: Arc<dyn Api>,
     config: Arc<Config>,
     volumes_in_use: Arc<VolumesInUse>,
+    workloads: Arc<dyn Workloads>,
     trash: Arc<Trash>,
     shutdown: CancellationToken,
     /// By the name of the volume.
@@ -136,11 +145,13 @@ impl Moves {
         api: Arc<dyn Api>,
         config: Arc<Config>,
         volumes_in_use: Arc<VolumesInUse>,
+        workloads: Arc<dyn Workloads>,
         trash: Arc<Trash>,
         shutdown: CancellationToken,
     ) -> Arc<Self> {
         let active = Mutex::default();
-        let moves = Arc::new(Self { api, config, volumes_in_use, trash, shutdown, active });
+        let moves =
+            Arc::new(Self { api, config, volumes_in_use, workloads, trash, shutdown, active });
         for entry in fs::read_dir(moves.records_dir()).into_iter().flatten().flatten() {
             let restore = || -> Result<()> {
                 let record: Record = serde_json::from_slice(&fs::read(entry.path())?)?;
@@ -177,7 +188,7 @@ impl Moves {
     ) -> Result<(Arc<Session>, PersistentVolume)> {
         let session = Arc::new(self.register(name, id)?);
         let volume = self.current(name).await?.ok_or(MoveError::Deleted)?;
-        node_folder::folder(&volume, &self.config)?;
+        directory::folder(&volume, &self.config)?;
         let record = Record { id: id.to_owned(), is_source: true, volume: volume.clone() };
         let held = session.clone();
         self.on_disk(move |moves| moves.save(&held, record)).await?;
@@ -257,7 +268,7 @@ impl Moves {
     }
 
     fn unused_dir(&self, volume: &PersistentVolume) -> Result<PathBuf> {
-        let dir = node_folder::mounted_folder(volume, &self.config)?;
+        let dir = directory::mounted_folder(volume, &self.config)?;
         if dir.symlink_metadata().is_ok() { Err(MoveError::Exists(dir)) } else { Ok(dir) }
     }
 
@@ -324,12 +335,12 @@ impl Moves {
                     .await?;
             }
             Step::WaitForSource => return Err(MoveError::WaitingForSource),
-            Step::DeletePods => {
-                self.delete_pods(&record.volume).await?;
+            Step::Relocate => {
+                self.workloads.relocate(&record.volume).await?;
                 return Err(MoveError::WaitingForPods);
             }
             // Pods that were scheduled here during the move have not mounted the volume.
-            Step::Discard if record.is_source => self.delete_pods(&record.volume).await?,
+            Step::Discard if record.is_source => self.workloads.relocate(&record.volume).await?,
             Step::Discard | Step::Keep => {}
         }
         let record = record.clone();
@@ -341,7 +352,7 @@ impl Moves {
     /// Blocking.
     fn finish(&self, Record { id, volume, .. }: &Record, step: Step) -> Result<()> {
         if step == Step::Discard {
-            let dir = node_folder::mounted_folder(volume, &self.config)?;
+            let dir = directory::mounted_folder(volume, &self.config)?;
             let failed = |error| MoveError::File("update the record of", dir.clone(), error);
             let owner = FolderRecord::read(&self.config, volume, &dir).map_err(failed)?;
             if owner.is_own() {
@@ -357,26 +368,6 @@ impl Moves {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Deletes the pods of this node that wait for the volume, if a controller will replace them.
-    async fn delete_pods(&self, volume: &PersistentVolume) -> Result<()> {
-        let Some(claim) = &volume.spec.claim_ref else { return Ok(()) };
-        let fields = FieldSelector::equal("spec.nodeName", &self.config.node_name);
-        let options = ListOptions { fields, ..ListOptions::default() };
-        for object in self.api.list(&Target::all(&PODS, &claim.namespace), &options).await?.items {
-            let pod: Pod = object.parse()?;
-            let mut claims = pod.spec.volumes.iter().filter_map(|volume| claim_name(&pod, volume));
-            if claims.any(|name| name == claim.name)
-                && pod.metadata.controller().is_some()
-                && !object.is_terminating()
-                && !matches!(&*pod.status.phase, "Succeeded" | "Failed")
-            {
-                let options = DeleteOptions { uid: pod.metadata.uid.clone(), ..Default::default() };
-                self.api.delete(&Target::of(&PODS, &object), &options).await?;
-            }
-        }
-        Ok(())
     }
 
     /// A list, because an agent answers a `get` from its offline cache while no server responds.

@@ -21,7 +21,7 @@ pub enum Step {
     /// The move can still be committed.
     WaitForSource,
     /// The volume is on another node, and pods here still have it mounted.
-    DeletePods,
+    Relocate,
     /// Finish, and leave the directory.
     Keep,
     /// Finish, and move the directory to the trash.
@@ -41,7 +41,7 @@ pub fn settle(record: &Record, current: Option<&PersistentVolume>, has_users: bo
         (true, true) if record.is_source => Step::Abort,
         (true, _) => Step::Keep,
         (false, true) => Step::WaitForSource,
-        (false, false) if record.is_source && has_users => Step::DeletePods,
+        (false, false) if record.is_source && has_users => Step::Relocate,
         (false, false) => Step::Discard,
     }
 }
@@ -70,8 +70,8 @@ mod tests {
         assert_eq!(steps(Some(volume("u", "source", Some("m")))), [Abort, WaitForSource]);
         assert_eq!(steps(Some(volume("u", "source", None))), [Keep, Discard]);
         assert_eq!(steps(Some(volume("u", "source", Some("later")))), [Keep, Discard]);
-        assert_eq!(steps(Some(volume("u", "target", None))), [DeletePods, Keep]);
-        assert_eq!(steps(Some(volume("u", "third", None))), [DeletePods, Discard]);
+        assert_eq!(steps(Some(volume("u", "target", None))), [Relocate, Keep]);
+        assert_eq!(steps(Some(volume("u", "third", None))), [Relocate, Discard]);
         assert_eq!(steps(Some(volume("same name", "target", None))), [Keep, Discard]);
         assert_eq!(steps(None), [Keep, Discard]);
     }

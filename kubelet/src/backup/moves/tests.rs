@@ -1,5 +1,6 @@
 //! Two nodes with real directories, and a move between them that ends after each of its steps.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use skiff_client::testing::FakeApi;
@@ -7,25 +8,34 @@ use skiff_proto::storage::{FOLDER_MADE, LOCAL, PROVISIONED_BY};
 
 use super::*;
 
-fn start(api: &Arc<FakeApi>, root: &Path, node: &str) -> Arc<Moves> {
-    let mut config = Config::new(node, [10, 0, 0, 1].into());
-    config.root_dir = root.join(node).join("kubelet");
-    config.volumes_dir = root.join(node).join("volumes");
+/// Records the nodes whose workloads were told to follow the volume.
+struct Relocations {
+    node: String,
+    nodes: Arc<Mutex<BTreeSet<String>>>,
+}
+
+#[async_trait]
+impl Workloads for Relocations {
+    async fn relocate(&self, _: &PersistentVolume) -> Result<()> {
+        self.nodes.lock().insert(self.node.clone());
+        Ok(())
+    }
+}
+
+fn start(
+    api: &Arc<FakeApi>,
+    root: &Path,
+    node: &str,
+    relocated: &Arc<Mutex<BTreeSet<String>>>,
+) -> Arc<Moves> {
+    let config = Config::new(node, &root.join(node));
     fs::create_dir_all(&config.root_dir)
         .and(fs::create_dir_all(&config.volumes_dir))
         .expect("creates");
-    config.eviction.hard = Default::default();
     let config = Arc::new(config);
     let trash = Arc::new(Trash::new(config.clone()));
-    Moves::restore(api.clone(), config, Arc::default(), trash, CancellationToken::new())
-}
-
-fn pod(name: &str, is_controlled: bool) -> Value {
-    let owner =
-        json!({"kind": "ReplicaSet", "name": "db", "uid": "o", "controller": is_controlled});
-    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});
-    json!({"metadata": {"namespace": "shop", "name": name, "ownerReferences": [owner]},
-           "spec": {"nodeName": "source", "volumes": [volume]}})
+    let workloads = Arc::new(Relocations { node: node.into(), nodes: relocated.clone() });
+    Moves::restore(api.clone(), config, Arc::default(), workloads, trash, CancellationToken::new())
 }
 
 fn content(moves: &Moves) -> Option<String> {
@@ -48,9 +58,8 @@ async fn interrupt(last: LastStep, restarts: bool) {
                       "persistentVolumeReclaimPolicy": "Retain"});
     let meta = json!({"name": "v", "labels": {LOCAL_NODE: "source"}, "annotations": annotations});
     api.put(&PERSISTENT_VOLUMES, json!({"metadata": meta, "spec": spec}));
-    api.put(&PODS, pod("controlled", true));
-    api.put(&PODS, pod("bare", false));
-    let mut nodes = ["source", "target"].map(|node| start(&api, root.path(), node));
+    let relocated = Arc::default();
+    let mut nodes = ["source", "target"].map(|node| start(&api, root.path(), node, &relocated));
     let dir = nodes[0].config.volumes_dir.join("v");
     fs::create_dir(&dir).and_then(|()| fs::write(dir.join("file"), "data")).expect("writes");
 
@@ -73,7 +82,7 @@ async fn interrupt(last: LastStep, restarts: bool) {
     }
     if restarts {
         nodes.iter().for_each(|moves| moves.shutdown.cancel());
-        nodes = ["source", "target"].map(|node| start(&api, root.path(), node));
+        nodes = ["source", "target"].map(|node| start(&api, root.path(), node, &relocated));
     }
     // On this thread, no node has had the chance to settle.
     let fenced = || nodes.each_ref().map(|moves| moves.volumes_in_use.is_fenced("v"));
@@ -91,10 +100,11 @@ async fn interrupt(last: LastStep, restarts: bool) {
     let trashed: Vec<_> = other.trash.list().expect("lists").iter().map(|e| e.moved).collect();
     assert_eq!(trashed, vec![true; usize::from(last >= LastStep::Copied)], "{case}");
     assert_eq!(api.value(&PERSISTENT_VOLUMES, "", "v")["metadata"]["annotations"].get(MOVE), None);
-    let pods =
-        api.all(&PODS).into_iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
-    let pods: Vec<_> = pods.map(|pod| pod["metadata"]["name"].clone()).collect();
-    assert_eq!(pods, ["bare", "controlled"][..if is_moved { 1 } else { 2 }], "{case}");
+    assert_eq!(
+        Vec::from_iter(relocated.lock().clone()),
+        ["source"][..usize::from(is_moved)],
+        "{case}"
+    );
 
     let (_held, volume) = owner.begin_as_source("v", "again").await.expect("can move again");
     other.check_target(volume.clone(), 0).expect("has nothing in the way");

@@ -42,9 +42,10 @@ use skiff_proto::model::CsiPersistentVolume;
 use staging::Staging;
 pub use staging::StagingLock;
 
+use super::directory::make_dir;
 use super::error::MountError;
+use super::ownership;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{make_dir, ownership};
 pub use crate::host::rpc::{DriverError, blocking_call, call};
 
 pub struct Csi;

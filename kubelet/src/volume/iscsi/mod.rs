@@ -18,9 +18,10 @@ use skiff_proto::csi::{iscsi_handle, unique_name};
 use skiff_proto::model::IscsiVolume;
 
 use super::csi::{Announcement, StagingLock};
+use super::directory::make_dir;
 use super::error::{IscsiError, MountError};
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{children, disk, make_dir, mount_flags, ownership, remove};
+use super::{children, disk, mount_flags, ownership, remove};
 
 const RECORDS_DIR: &str = "plugins/kubernetes.io/iscsi";
 

@@ -33,12 +33,12 @@ use skiff_kit::{bounded, edge};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{TRASH_DIR, TRASH_RETENTION, TrashEntry, parse_retention};
 use skiff_proto::{ObjectMeta, Timestamp};
+use skiff_volume::Config;
+use skiff_volume::config::Resource;
 use tokio::sync::Notify;
 
 use self::plan::{Candidate, Space};
 use super::{node_path, quota};
-use crate::config::Config;
-use crate::config::eviction::Resource;
 
 const ENTRY_FILE: &str = "entry.json";
 const DATA_DIR: &str = "data";
@@ -359,7 +359,7 @@ impl Trash {
             || node_path::used(&self.config.root_dir)
                 .iter()
                 .any(|used| used.volumes_dir() == volumes_dir && used.is_own());
-        let paths = if is_own { super::children(&dir) } else { Ok(Vec::new()) };
+        let paths = if is_own { children(&dir) } else { Ok(Vec::new()) };
         let mut entries = Vec::new();
         for path in paths.map_err(failed("list", &dir))? {
             let id = path.file_stem().and_then(|id| id.to_str()).filter(|id| is_id(id));
@@ -511,7 +511,7 @@ fn space(dir: &Path, resource: Resource) -> Space {
     };
     let (available, capacity, unit) = match resource {
         Resource::Inodes => (disk.files_available(), disk.files(), 1),
-        _ => (disk.blocks_available(), disk.blocks(), disk.fragment_size()),
+        Resource::Storage => (disk.blocks_available(), disk.blocks(), disk.fragment_size()),
     };
     let amount = |count: u64| i64::try_from(count.saturating_mul(unit)).unwrap_or(i64::MAX);
     Space { available: amount(available), capacity: amount(capacity) }
@@ -528,6 +528,14 @@ fn find(state: &State, id: &str) -> Result<usize, TrashError> {
 
 fn is_id(name: &str) -> bool {
     name.len() == ID_CHARS && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(folder) {
+        Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
+        Err(why) if why.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(why) => Err(why),
+    }
 }
 
 fn has_files(dir: &Path) -> Result<bool, TrashError> {

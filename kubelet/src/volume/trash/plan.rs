@@ -5,8 +5,7 @@ use std::time::Duration;
 use skiff_host::disk_usage::DiskUsage;
 use skiff_kit::fair::{self, Record};
 use skiff_proto::model::PersistentVolume;
-
-use crate::config::eviction::{Resource, Threshold};
+use skiff_volume::config::{Resource, Threshold};
 
 /// The trash leaves a tenth of its disk free, up to these amounts.
 const MAX_RESERVE_BYTES: i64 = 2 << 30;
@@ -55,7 +54,7 @@ pub fn next_to_erase(candidates: &[Candidate<'_>]) -> Option<usize> {
 pub fn reserve(resource: Resource, capacity: i64, thresholds: &[Threshold]) -> i64 {
     let max = if resource == Resource::Inodes { MAX_RESERVE_INODES } else { MAX_RESERVE_BYTES };
     let own = (capacity / 10).min(max);
-    let thresholds = thresholds.iter().filter(|threshold| threshold.signal.resource() == resource);
+    let thresholds = thresholds.iter().filter(|threshold| threshold.resource == resource);
     let evicts_below = thresholds.map(|threshold| threshold.amount.of(capacity)).max();
     own.max(evicts_below.unwrap_or(0).saturating_add(own / 4))
 }
@@ -78,8 +77,9 @@ pub fn check_interval(available_bytes: i64) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use skiff_kit::amount::Amount;
+
     use super::*;
-    use crate::config::eviction::{Amount, Signal};
 
     #[test]
     fn the_largest_namespace_loses_its_oldest_entry() {
@@ -96,9 +96,8 @@ mod tests {
 
     #[test]
     fn the_trash_gives_way_before_an_eviction_threshold() {
-        let (grace_period, minimum_reclaim) = (Duration::ZERO, Amount::Absolute(0));
         let amount = Amount::Percent(15.0);
-        let bytes = [Threshold { signal: Signal::NodeFs, amount, grace_period, minimum_reclaim }];
+        let bytes = [Threshold { dir: "/".into(), resource: Resource::Storage, amount }];
         assert_eq!(reserve(Resource::Storage, 1000, &[]), 100);
         assert_eq!(reserve(Resource::Storage, 1 << 40, &[]), MAX_RESERVE_BYTES);
         assert_eq!(reserve(Resource::Storage, 1000, &bytes), 175);

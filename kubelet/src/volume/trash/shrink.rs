@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 use skiff_host::disk_usage::{DiskUsage, disk_usage};
 use skiff_host::reclaimable::device;
 use skiff_proto::model::PersistentVolume;
+use skiff_volume::config::{Resource, Threshold};
 
 use super::plan::{self, Candidate};
 use super::{DATA_DIR, Stored, Trash, TrashError, space, warn};
-use crate::config::Config;
-use crate::config::eviction::{Resource, Signal, Threshold};
 
 /// Which entries may be erased.
 #[derive(Clone, Copy, Default)]
@@ -185,21 +184,15 @@ impl Trash {
         let on_device = state.entries.iter().filter(|stored| stored.device == device);
         let amounts = on_device.map(|stored| match resource {
             Resource::Inodes => stored.inodes.unwrap_or(0),
-            _ => stored.entry.bytes,
+            Resource::Storage => stored.entry.bytes,
         });
         amounts.fold(0, u64::saturating_add)
     }
 
     /// The eviction thresholds that watch the disk of `dir`.
     fn thresholds(&self, dir: &Path) -> Vec<Threshold> {
-        let Config { eviction, root_dir, .. } = &*self.config;
-        let mut thresholds = eviction.thresholds();
-        thresholds.retain(|threshold| match (threshold.signal, &eviction.image_dir) {
-            (Signal::ImageFs | Signal::ImageFsInodes, Some(images)) => {
-                device(images) == device(dir)
-            }
-            _ => device(root_dir) == device(dir),
-        });
+        let mut thresholds = self.config.thresholds.clone();
+        thresholds.retain(|threshold| device(&threshold.dir) == device(dir));
         thresholds
     }
 }

@@ -13,10 +13,7 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut config = Config::new("n", [192, 0, 2, 1].into());
-        (config.root_dir, config.volumes_dir) =
-            (dir.path().join("kubelet"), dir.path().join("volumes"));
-        config.eviction.hard = Default::default();
+        let config = Config::new("n", dir.path());
         fs::create_dir(&config.volumes_dir).expect("a directory");
         let config = Arc::new(config);
         Self { trash: Trash::new(config.clone()), config, _dir: dir }
