@@ -8,6 +8,7 @@ use std::time::Duration;
 use skiff_host::mounts;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::clock::sleep_or_forever;
+use skiff_volume::users::VolumesInUse;
 use tokio::sync::Notify;
 
 use crate::admission::cgroup_layout;
@@ -20,7 +21,6 @@ use crate::ports::{Network, NetworkError, PodRef, Runtime, RuntimeError, Sandbox
 use crate::volume;
 use crate::volume::csi;
 use crate::volume::csi::{AttachedVolumes, CsiDrivers};
-use crate::volume::users::VolumesInUse;
 use crate::worker::pod_dir::{self, POD_FILE, network_key_of};
 use crate::worker::{ExitRecord, PodLogs};
 

@@ -11,13 +11,14 @@ use skiff_client::{Api, Cache, ListOptions, Target};
 use skiff_kit::edge;
 use skiff_proto::model::Pod;
 use skiff_proto::{FieldSelector, Object, resource};
+use skiff_volume::transfer;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::components::Components;
 use crate::admission::{cgroup_layout, qos_cgroups};
-use crate::backup::{hold, transfer};
+use crate::backup::hold;
 use crate::config::{Config, ConfigError};
 use crate::cri::{self, Cri, PodResources};
 use crate::eviction::driver::Monitor;

@@ -2,7 +2,5 @@
 
 mod freezer;
 pub mod hold;
-pub mod moves;
 mod settings;
-pub mod transfer;
 pub mod waiting_pods;

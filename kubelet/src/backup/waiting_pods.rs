@@ -8,8 +8,7 @@ use skiff_proto::FieldSelector;
 use skiff_proto::model::{PersistentVolume, Pod};
 use skiff_proto::resource::PODS;
 use skiff_proto::storage::claim_name;
-
-use super::moves::{MoveError, Workloads};
+use skiff_volume::moves::{MoveError, Workloads};
 
 /// Deletes the pods of this node that wait for the volume, if a controller will replace them.
 pub struct WaitingPods {

@@ -14,6 +14,7 @@ use skiff_client::event::Recorder;
 use skiff_host::disk_usage::disk_usage;
 use skiff_kit::edge;
 use skiff_proto::model::Pod;
+use skiff_volume::trash::Trash;
 use tokio::time::{sleep, timeout};
 
 use super::alarm::MemoryAlarm;
@@ -35,7 +36,6 @@ use crate::pod::resources;
 use crate::pod::storage_limits::signed;
 use crate::pod::termination::{EVICTED, IMMEDIATE_GRACE, StopReason, is_critical};
 use crate::ports::{self, ContainerState, Phase, Runtime};
-use crate::volume::trash::Trash;
 use crate::worker::{PodLogs, WorkerHandle, Workers};
 
 /// How long the next eviction waits for a pod's resources to be freed, as upstream.

@@ -13,6 +13,7 @@ use skiff_kit::cidr::Cidr;
 use skiff_kit::edge;
 use skiff_proto::model::{INGRESS_PORTS, MACHINE_KEY, Node, NodeStatus};
 use skiff_proto::{Status, resource};
+use skiff_volume::trash::Trash;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +30,6 @@ use crate::host::capacity::{Machine, architecture};
 use crate::pod::reference::about_node;
 use crate::ports::{Network, Runtime, RuntimeError, RuntimeHealth};
 use crate::volume::csi::AttachedVolumes;
-use crate::volume::trash::Trash;
 use crate::worker::Workers;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);

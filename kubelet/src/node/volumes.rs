@@ -14,13 +14,13 @@ use skiff_proto::model::StorageClass;
 use skiff_proto::storage::{self, LOCAL, NODE_PATHS, NodePathStatus, VOLUME_SIZES, VOLUMES_FREE};
 use skiff_proto::{Quantity, resource};
 use skiff_volume::error::FolderError;
+use skiff_volume::trash::Trash;
+use skiff_volume::{node_path, quota};
 use tokio::sync::{Notify, watch};
 
 use super::driver::NodeDeps;
 use crate::host::capacity::Room;
 use crate::pod::reference::about_node;
-use crate::volume::trash::Trash;
-use crate::volume::{node_path, quota};
 
 /// Smaller changes than this part of the disk are not told.
 const STEPS: i64 = 64;

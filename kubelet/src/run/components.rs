@@ -6,12 +6,14 @@ use skiff_client::event::Recorder;
 use skiff_client::{Api, Cache, Queue};
 use skiff_proto::model::Service;
 use skiff_proto::resource;
+use skiff_volume::moves::Moves;
+use skiff_volume::trash::Trash;
+use skiff_volume::users::VolumesInUse;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::pressure::NodePressure;
 use crate::admission::{Admission, Capacity};
 use crate::backup::hold::Holds;
-use crate::backup::moves::Moves;
 use crate::backup::waiting_pods::WaitingPods;
 use crate::config::Config;
 use crate::config::eviction::Resources;
@@ -40,8 +42,6 @@ use crate::volume::claims;
 use crate::volume::csi::{AttachedVolumes, CsiDrivers};
 use crate::volume::reclaim::LocalVolumes;
 use crate::volume::tokens::Tokens;
-use crate::volume::trash::Trash;
-use crate::volume::users::VolumesInUse;
 use crate::worker::{
     AllocationDeps, Configurer, ContainerDeps, CsiRequests, Objects, PodImages, PodLogs,
     SandboxDeps, VolumeDeps, WorkerDeps, Workers,

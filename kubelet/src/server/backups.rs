@@ -15,14 +15,14 @@ use parking_lot::Mutex;
 use skiff_archive::{Reflinked, Version};
 use skiff_host::file;
 use skiff_kit::edge;
+use skiff_volume::transfer;
+use skiff_volume::trash::TrashError;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
 use super::pages::TEXT;
 use super::volumes::{Outcome, VolumeEndpoint, send, stream};
-use crate::backup::transfer;
 use crate::host::upload::{Upload, forward};
-use crate::volume::trash::TrashError;
 
 /// 64 MiB. Any further files are sent with their contents.
 const MAX_VERSIONS: usize = 2 << 20;

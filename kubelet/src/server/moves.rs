@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use skiff_host::disk_usage::disk_usage;
+use skiff_volume::moves::Session;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::pages::{TEXT, page};
 use super::volumes::{Outcome, VolumeEndpoint, stream};
-use crate::backup::moves::Session;
 use crate::host::upload::{Upload, forward};
 
 /// A hold ends after this time without a renewal, because a connection can be lost silently.

@@ -19,16 +19,16 @@ use futures_util::future::try_join_all;
 use skiff_host::file;
 use skiff_kit::edge;
 use skiff_proto::model::PersistentVolume;
+use skiff_volume::directory::mounted_folder;
+use skiff_volume::transfer;
+use skiff_volume::trash::{MAX_ENTRY_BYTES, Trash};
+use skiff_volume::users::FENCE;
 use tonic::body::Body;
 
 use super::pages::{TEXT, page};
 use super::volumes::{Outcome, VolumeEndpoint, send_archive};
-use crate::backup::transfer;
 use crate::host::upload::{Upload, forward};
 use crate::ports::Phase;
-use crate::volume::directory::mounted_folder;
-use crate::volume::trash::{MAX_ENTRY_BYTES, Trash};
-use crate::volume::users::FENCE;
 use crate::worker::Pause;
 
 /// How long a pod's worker may take to finish its current step.

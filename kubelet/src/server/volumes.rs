@@ -28,20 +28,20 @@ use skiff_kit::edge;
 use skiff_proto::model::{PersistentVolume, Pod};
 use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
 use skiff_volume::Config;
+use skiff_volume::directory::is_local;
 use skiff_volume::error::FolderError;
+use skiff_volume::moves::Moves;
+use skiff_volume::transfer::{self, TransferError};
+use skiff_volume::trash::Trash;
+use skiff_volume::users::VolumesInUse;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 
 use super::pages::{TEXT, failure, page, with_body};
 use crate::backup::hold::Holds;
-use crate::backup::moves::Moves;
-use crate::backup::transfer::{self, TransferError};
 use crate::host::upload::{Upload, forward_within};
 use crate::ports::{Phase, Runtime};
-use crate::volume::directory::is_local;
-use crate::volume::trash::Trash;
-use crate::volume::users::VolumesInUse;
 use crate::worker::Workers;
 
 const QUEUED_CHUNKS: usize = 8;

@@ -6,9 +6,9 @@ use skiff_client::{Api, Target};
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use skiff_proto::storage::{CLAIM_PROTECTION, claim_name, is_made_for_pod, not_made_for_pod};
+use skiff_volume::users::VolumesInUse;
 
 use super::error::{ClaimError, MountError};
-use super::users::VolumesInUse;
 
 /// In a pod's folder: the persistent volumes that it uses, one a line, with its own name for each and
 /// the claim.

@@ -2,8 +2,8 @@
 
 use skiff_host::mounts;
 use skiff_proto::model::EmptyDirVolume;
+use skiff_volume::directory::{make_dir, shared_mode};
 
-use super::directory::{make_dir, shared_mode};
 use super::error::MountError;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use crate::pod::resources;

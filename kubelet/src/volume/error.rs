@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use skiff_host::rootless::UnmappedId;
 use skiff_proto::Status;
 use skiff_volume::error::{DirectoryError, FolderError};
+use skiff_volume::users::Unavailable;
 
 use super::files::POD_MAX_BYTES;
-use super::users::Unavailable;
 use crate::host::rpc::DriverError;
 use crate::pod::downward::FieldError;
 use crate::ports::RuntimeError;

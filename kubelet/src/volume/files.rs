@@ -8,9 +8,9 @@ use base64::Engine;
 use bytes::Bytes;
 use skiff_host::mounts;
 use skiff_proto::model::{KeyToPath, VolumeMount};
+use skiff_volume::directory::make_dir;
 
 use super::atomic::{self, File, Payload};
-use super::directory::make_dir;
 use super::error::MountError;
 use super::plugin::{Mounted, Request};
 

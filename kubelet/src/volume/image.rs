@@ -4,8 +4,8 @@
 use std::{io, thread};
 
 use skiff_host::mounts;
+use skiff_volume::directory::make_dir;
 
-use super::directory::make_dir;
 use super::error::MountError;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use crate::host::overlay::lay_over;

@@ -14,8 +14,8 @@ use parking_lot::{Mutex, MutexGuard};
 use skiff_host::mounts::MountTable;
 use skiff_host::tree;
 use skiff_proto::model::NfsVolume;
+use skiff_volume::directory::make_dir;
 
-use super::directory::make_dir;
 use super::error::MountError;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 

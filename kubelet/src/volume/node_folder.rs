@@ -19,15 +19,16 @@ use skiff_host::mounts;
 use skiff_proto::Quantity;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{LOCAL, pending_clone_source};
-use skiff_volume::error::FolderError;
-
-use super::directory::{
+use skiff_volume::directory::{
     checked_record, claim, folder, has_data, is_local, make_dir, mounted_folder, shared_mode,
 };
+use skiff_volume::error::FolderError;
+use skiff_volume::folder_record::FolderRecord;
+use skiff_volume::quota;
+
 use super::error::MountError;
-use super::folder_record::FolderRecord;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{disk, mount_flags, ownership, quota};
+use super::{disk, mount_flags, ownership};
 
 /// Follows the volume's name in the pod, which has no dot, in the name of a disk's mount point.
 pub const DISK_SUFFIX: &str = ".disk";

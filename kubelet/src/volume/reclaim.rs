@@ -20,17 +20,17 @@ use skiff_proto::storage::{
     FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, VOLUME_PROTECTION, pending_clone_source,
 };
 use skiff_proto::{LabelSelector, ObjectKey, Quantity, Status, resource};
+use skiff_volume::clone::{self, CloneError};
+use skiff_volume::directory::is_local;
 use skiff_volume::error::FolderError;
+use skiff_volume::folder_record::{FolderRecord, is_marked};
+use skiff_volume::trash::{Trash, TrashError};
+use skiff_volume::users::VolumesInUse;
+use skiff_volume::{directory, quota};
 use tokio_util::sync::CancellationToken;
 
-use super::clone::{self, CloneError};
-use super::directory;
-use super::directory::is_local;
-use super::folder_record::{FolderRecord, is_marked};
-use super::trash::{Trash, TrashError};
-use super::users::VolumesInUse;
 use crate::config::Config;
-use crate::volume::{self, nfs, quota};
+use crate::volume::{self, nfs};
 
 /// Volumes that are worked on at once; each takes a thread. Folders and NFS shares are counted apart, so that
 /// a dead server holds up no folder. One namespace gets half of each, rounded up.

@@ -2,9 +2,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use serde_json::{Value, json};
 use skiff_proto::storage::{LOCAL, LOCAL_NODE};
+use skiff_volume::directory::make_dir;
 
 use super::claims::Claimed;
-use super::directory::make_dir;
 use super::*;
 use crate::volume::tokens::TokenRequest;
 

@@ -12,6 +12,8 @@ use skiff_kit::edge;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::{PersistentVolume, Pod};
 use skiff_volume::error::FolderError;
+use skiff_volume::users::VolumesInUse;
+use skiff_volume::{directory, folder_record};
 use tokio::sync::Notify;
 
 use super::error::SyncError;
@@ -29,10 +31,7 @@ use crate::ports::{PodRef, Runtime};
 use crate::volume::claims::{self, Claimed, VOLUMES_NOTE};
 use crate::volume::csi::CsiDrivers;
 use crate::volume::tokens::Tokens;
-use crate::volume::users::VolumesInUse;
-use crate::volume::{
-    self, Lookups, MountError, MountedVolumes, Sources, VolumeError, directory, folder_record,
-};
+use crate::volume::{self, Lookups, MountError, MountedVolumes, Sources, VolumeError};
 
 /// Kubernetes republishes a volume at each periodic sync of its pod.
 const REPUBLISH_PERIOD: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! `skiff volume move`. The nodes undo or finish a move by themselves (`kubelet/src/backup/moves`), so
+//! `skiff volume move`. The nodes undo or finish a move by themselves (`lib/volume/src/moves`), so
 //! this command may end at any point.
 
 mod plan;

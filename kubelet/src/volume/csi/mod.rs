@@ -39,10 +39,10 @@ use skiff_proto::grpc::csi::v1::{
     VolumeUsage,
 };
 use skiff_proto::model::CsiPersistentVolume;
+use skiff_volume::directory::make_dir;
 use staging::Staging;
 pub use staging::StagingLock;
 
-use super::directory::make_dir;
 use super::error::MountError;
 use super::ownership;
 use super::plugin::{Mounted, Plugin, Request, Spec};

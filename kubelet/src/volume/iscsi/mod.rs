@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use skiff_host::mounts;
 use skiff_proto::csi::{iscsi_handle, unique_name};
 use skiff_proto::model::IscsiVolume;
+use skiff_volume::directory::make_dir;
 
 use super::csi::{Announcement, StagingLock};
-use super::directory::make_dir;
 use super::error::{IscsiError, MountError};
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use super::{children, disk, mount_flags, ownership, remove};

@@ -10,9 +10,9 @@ use skiff_cluster::directories::{self, CLEANUP_MARKER, KUBECONFIG, LOCK_FILE, en
 use skiff_host::disk::Disks;
 use skiff_host::mounts::MountTable;
 use skiff_host::{file, tree};
-use skiff_kubelet::volume::folder_record::node_path_record;
-use skiff_kubelet::volume::node_path;
 use skiff_proto::storage::OWNER_FILE;
+use skiff_volume::folder_record::node_path_record;
+use skiff_volume::node_path;
 
 use super::removal::{Removal, has_volume_name, removal};
 use super::say;

@@ -18,8 +18,9 @@ use parking_lot::Mutex;
 use skiff_host::file::{self, Survives};
 use skiff_kit::bounded;
 use skiff_proto::storage::{NODE_PATH_VOLUMES, OWNER_FILE};
-use skiff_volume::Config;
-use skiff_volume::error::FolderError;
+
+use crate::Config;
+use crate::error::FolderError;
 
 const RECORD_FILE: &str = "node-paths";
 const MAX_OWNER_BYTES: usize = 8 << 10;

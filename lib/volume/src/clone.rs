@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use skiff_host::disk_usage::disk_usage;
 use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
-use skiff_volume::Config;
-use skiff_volume::error::{DirectoryError, FolderError};
 
 use super::directory::{checked_record, make_dir, mounted_folder, shared_mode};
 use super::folder_record::FolderRecord;
 use super::trash::{Trash, TrashError};
+use crate::Config;
+use crate::error::{DirectoryError, FolderError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CloneError {

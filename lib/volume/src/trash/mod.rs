@@ -33,12 +33,12 @@ use skiff_kit::{bounded, edge};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{TRASH_DIR, TRASH_RETENTION, TrashEntry, parse_retention};
 use skiff_proto::{ObjectMeta, Timestamp};
-use skiff_volume::Config;
-use skiff_volume::config::Resource;
 use tokio::sync::Notify;
 
 use self::plan::{Candidate, Space};
 use super::{node_path, quota};
+use crate::Config;
+use crate::config::Resource;
 
 const ENTRY_FILE: &str = "entry.json";
 const DATA_DIR: &str = "data";

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use skiff_proto::ObjectReference;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{LOCAL, LOCAL_NODE, Location};
-use skiff_volume::Config;
-use skiff_volume::error::{DirectoryError, FolderError};
 
 use super::folder_record::FolderRecord;
 use super::node_path;
+use crate::Config;
+use crate::error::{DirectoryError, FolderError};
 
 /// Whether it is a volume of `skiff-local`.
 pub fn is_local(volume: &PersistentVolume) -> bool {

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use skiff_host::file::{self, sync_entry};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{FOLDER_MADE, Location, PROVISIONED_BY};
-use skiff_volume::Config;
-use skiff_volume::error::ADOPT;
+
+use crate::Config;
+use crate::error::ADOPT;
 
 /// The record of a volume's directory in a `nodePath`, where names are not unique on the node.
 pub fn node_path_record(root_dir: &Path, dir: &Path) -> PathBuf {

@@ -10,13 +10,12 @@ use std::sync::{Mutex, TryLockError};
 use skiff_host::tree;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::STAGING_DIR;
-use skiff_volume::Config;
-use skiff_volume::error::FolderError;
 
-use crate::volume::folder_record::FolderRecord;
-use crate::volume::trash::{Trash, TrashError};
-use crate::volume::users::VolumesInUse;
-use crate::volume::{directory, node_path};
+use crate::error::FolderError;
+use crate::folder_record::FolderRecord;
+use crate::trash::{Trash, TrashError};
+use crate::users::VolumesInUse;
+use crate::{Config, directory, node_path};
 
 /// Its holder owns `STAGING_DIR`.
 static STAGING_LOCK: Mutex<()> = Mutex::new(());

@@ -15,7 +15,7 @@ use super::{
     DATA_DIR, State, Stored, Trash, TrashError, create_private, entry_dir, failed, find,
     free_quota, has_files, new_entry, retention_of, warn, write_entry,
 };
-use crate::volume::quota;
+use crate::quota;
 
 impl Trash {
     /// Moves an entry's data to `dir`, the directory of `volume`. Files that are already there become

@@ -30,18 +30,17 @@ use skiff_proto::model::PersistentVolume;
 use skiff_proto::resource::PERSISTENT_VOLUMES;
 use skiff_proto::storage::{LOCAL_NODE, MOVE};
 use skiff_proto::{FieldSelector, Status};
-use skiff_volume::Config;
-use skiff_volume::error::FolderError;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::plan::{Record, Step};
 use super::transfer::{self, TransferError};
-use crate::volume::directory;
-use crate::volume::folder_record::FolderRecord;
-use crate::volume::trash::{Trash, TrashError};
-use crate::volume::users::{FENCE, VolumesInUse};
+use crate::error::FolderError;
+use crate::folder_record::FolderRecord;
+use crate::trash::{Trash, TrashError};
+use crate::users::{FENCE, VolumesInUse};
+use crate::{Config, directory};
 
 const MAX_ID_CHARS: usize = 64;
 /// A command that was just killed may still seem to be connected.

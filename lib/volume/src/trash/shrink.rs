@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 use skiff_host::disk_usage::{DiskUsage, disk_usage};
 use skiff_host::reclaimable::device;
 use skiff_proto::model::PersistentVolume;
-use skiff_volume::config::{Resource, Threshold};
 
 use super::plan::{self, Candidate};
 use super::{DATA_DIR, Stored, Trash, TrashError, space, warn};
+use crate::config::{Resource, Threshold};
 
 /// Which entries may be erased.
 #[derive(Clone, Copy, Default)]

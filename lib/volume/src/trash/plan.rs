@@ -5,7 +5,8 @@ use std::time::Duration;
 use skiff_host::disk_usage::DiskUsage;
 use skiff_kit::fair::{self, Record};
 use skiff_proto::model::PersistentVolume;
-use skiff_volume::config::{Resource, Threshold};
+
+use crate::config::{Resource, Threshold};
 
 /// The trash leaves a tenth of its disk free, up to these amounts.
 const MAX_RESERVE_BYTES: i64 = 2 << 30;
