@@ -16,13 +16,13 @@ use skiff_kit::edge;
 use skiff_kit::fair::Slots;
 use skiff_proto::ObjectReference;
 use skiff_proto::model::{Container, Secret};
+use skiff_registry::keyring;
 
 use self::peers::Peers;
 use crate::host::keyed_mutex::KeyedMutex;
 use crate::pod::status::Waiting;
 use crate::ports::image_store::LastKnownImage;
 use crate::ports::{Image, RegistryAuth, Runtime, RuntimeError};
-use crate::runtime::keyring;
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(10);
 const LAST_BACKOFF: Duration = Duration::from_secs(300);

@@ -13,6 +13,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 pub use skiff_host::disk_usage::DiskUsage;
+pub use skiff_registry::keyring::RegistryAuth;
+pub use skiff_registry::manifest::ImageConfig;
+use skiff_registry::reference::InvalidReference;
 use tokio::sync::{mpsc, watch};
 
 pub use crate::host::cgroup::Resources;
@@ -44,29 +47,6 @@ pub struct Image {
     pub size_bytes: u64,
     pub config: ImageConfig,
 }
-
-/// What an image says about how to run it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ImageConfig {
-    pub entrypoint: Vec<String>,
-    pub cmd: Vec<String>,
-    pub env: Vec<String>,
-    pub working_dir: String,
-    /// The paths of its `VOLUME` instructions.
-    pub volumes: Vec<String>,
-    /// `user`, `uid`, `user:group` or empty.
-    pub user: String,
-    pub stop_signal: String,
-}
-
-#[derive(Clone, Default)]
-pub struct RegistryAuth {
-    pub username: String,
-    pub password: String,
-    /// The UID of the pull secret that contains these credentials, if there is one.
-    pub secret_uid: Option<String>,
-}
-skiff_kit::debug_only!(RegistryAuth: username secret_uid);
 
 #[derive(Debug, Clone, Default)]
 pub struct SandboxConfig {
@@ -297,6 +277,12 @@ pub enum RuntimeError {
     Failed { operation: String, why: String },
     #[error("containerd at {address} is not responding: {why}")]
     Unavailable { address: String, why: String },
+}
+
+impl From<InvalidReference> for RuntimeError {
+    fn from(InvalidReference { reference, why }: InvalidReference) -> Self {
+        Self::InvalidImageName { reference, why }
+    }
 }
 
 /// `None` until the first check ends. The error says why no container can start.

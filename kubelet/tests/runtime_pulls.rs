@@ -5,7 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skiff_kubelet::ports::image_store::ImageStore;
 use skiff_kubelet::ports::{RegistryAuth, Runtime};
-use skiff_kubelet::runtime::{Config, Containerd, PullOptions};
+use skiff_kubelet::runtime::{Config, Containerd};
+use skiff_registry::options::PullOptions;
 
 use crate::support::Host;
 use crate::support::archive::{self, digest};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use skiff_registry::reference::Reference;
 use tonic::Status;
 
 use super::{api, unique};
 use crate::ports::Runtime;
-use crate::runtime::reference::Reference;
 
 /// A filter without a tag matches all tags of its repository.
 pub async fn list(

@@ -7,12 +7,12 @@ use std::time::Duration;
 use skiff_client::{Api, IMAGE_DIGEST_HEADER, IMAGE_SOURCE_HEADER};
 use skiff_proto::Status;
 use skiff_proto::status::reason;
+use skiff_registry::reference::Reference;
 use tokio::sync::Mutex;
 
 use crate::host::upload::{Upload, forward};
 use crate::ports::image_store::Archive;
 use crate::ports::{Image, Runtime, RuntimeError};
-use crate::runtime::reference::Reference;
 
 /// Longer than the API server waits for the other nodes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,7 +47,7 @@ impl Peers {
         runtime: Arc<dyn Runtime>,
         name: &str,
     ) -> Result<Option<(Image, String)>, CopyError> {
-        let reference = Reference::parse(name)?;
+        let reference = Reference::parse(name).map_err(RuntimeError::from)?;
         let name = reference.to_string();
         let downloading = self.downloading.lock().await;
         // A pod without credentials must not replace the private image of other pods.

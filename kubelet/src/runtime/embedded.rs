@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use skiff_host::file::{self, Survives};
-
-use super::images::manifest::sha256;
+use skiff_registry::manifest::sha256;
 
 static PAUSE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
 pub(super) static PROBE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/probe"));

@@ -6,13 +6,12 @@ pub(super) mod archive;
 mod builtin;
 mod cache;
 mod content;
+mod download;
 mod flush;
 mod lease;
 pub(super) mod limits;
-pub(super) mod manifest;
 mod peers;
 pub(super) mod pull;
-pub(super) mod registry;
 mod retention;
 mod unpack;
 mod workspace;
@@ -26,13 +25,14 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use parking_lot::Mutex;
 use skiff_kit::panics;
+use skiff_registry::client::RegistryError;
+use skiff_registry::manifest::{self, ConfigFile, Descriptor, Document};
+use skiff_registry::reference::Reference;
 use tonic::Status;
 
-use self::manifest::{ConfigFile, Descriptor, Document};
 use self::retention::Retention;
 use super::connection::{Connection, Lease, already_exists, ignore_not_found, is_not_found};
 use super::digest_cache::DigestCache;
-use super::reference::Reference;
 use crate::host::keyed_mutex::KeyedMutex;
 use crate::ports::image_store::Archive;
 use crate::ports::{Image, ImageConfig, RegistryAuth, RuntimeError};
@@ -55,7 +55,7 @@ enum TransferError {
     #[error(transparent)]
     Archive(#[from] archive::ArchiveError),
     #[error(transparent)]
-    Registry(#[from] registry::RegistryError),
+    Registry(#[from] RegistryError),
     #[error("{}", .0.message())]
     Store(#[from] Status),
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use skiff_client::event::Recorder;
 use skiff_proto::model::{Container, Pod, Secret};
+use skiff_registry::keyring;
 
 use super::objects::{Kind, Objects, Reference};
 use crate::image::gc::ImageGc;
 use crate::image::{ImageFailure, Images};
 use crate::pod::reference::{about_container, about_pod};
 use crate::ports::Image;
-use crate::runtime::keyring;
 
 pub struct PodImages {
     pub images: Images,

@@ -8,8 +8,8 @@ use skiff_cluster::expiry::publish::{self, Machine};
 use skiff_cluster::expiry::{self, Certificate, inventory};
 use skiff_kit::graph::Context;
 use skiff_kit::pki::Ca;
-use skiff_kubelet::runtime::registry_tls_settings;
 use skiff_proto::expiry::Expiring;
+use skiff_registry::config_file::registry_tls_settings;
 use skiff_store::flags::StoreArgs;
 use tokio::sync::watch;
 

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use skiff_kubelet::ports::image_store::ImageStore;
 use skiff_kubelet::ports::{Image, RuntimeError};
-use skiff_kubelet::runtime::{Containerd, PullProgress};
+use skiff_kubelet::runtime::Containerd;
+use skiff_registry::options::PullProgress;
 use tokio::sync::watch;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use skiff_host::file::{self, Survives};
-use skiff_kubelet::runtime::PullOptions;
+use skiff_registry::options::PullOptions;
 
 use crate::flags::{Over, over};
 

@@ -2,7 +2,8 @@
 //! lists the accepted credentials. The label is written together with the image's record, so a crash
 //! cannot leave a private image unprotected. Any pod may use an image without it. No I/O.
 
-use super::manifest::sha256;
+use skiff_registry::manifest::sha256;
+
 use crate::ports::RegistryAuth;
 
 pub const LABEL: &str = "skiff.io/pull-credentials";

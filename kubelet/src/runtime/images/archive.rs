@@ -2,7 +2,6 @@
 //! straight into the content store, small documents are kept, and the sense is made afterwards. What turns
 //! out to be unneeded is collected when the lease ends.
 
-pub mod format;
 #[cfg(test)]
 mod fuzz;
 mod layout;
@@ -13,19 +12,17 @@ use std::path::{Path, PathBuf};
 
 use containerd_client::services::v1 as api;
 use skiff_kit::header_limit::HeaderLimit;
+use skiff_registry::archive::{FormatError, STORED_BLOB_PREFIX, TarStream};
+use skiff_registry::manifest::Descriptor;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use self::format::{FormatError, TarStream};
 use self::layout::{Blob, Found, LayoutError, ManifestQueue, Step};
 use super::super::connection::{Connection, Lease};
 use super::content::{self, CHUNK_BYTES, Writer};
-use super::manifest::Descriptor;
 use super::{lease, limits};
 use crate::ports::image_store::Archive;
 
-/// A symbolic link to this text and a digest stands for a blob that the node already has.
-pub const STORED_BLOB_PREFIX: &str = "skiff-stored:";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Documents beside the blobs: `index.json`, `manifest.json`, a legacy configuration.
 const DOCUMENT_MAX_BYTES: u64 = 4 << 20;

@@ -4,8 +4,8 @@
 use std::io::{self, Cursor};
 
 use serde_json::json;
+use skiff_registry::manifest::{architecture, sha256};
 
-use super::manifest::{architecture, sha256};
 use crate::ports::image_store::Archive;
 use crate::runtime::embedded::PROBE;
 

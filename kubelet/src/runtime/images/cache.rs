@@ -11,10 +11,10 @@ use bytes::Bytes;
 use skiff_layer::blob::{Check, LARGE_MIN_BYTES};
 use skiff_layer::cache::Cache;
 use skiff_layer::store::Store;
+use skiff_registry::client::{Manifests, Registry};
+use skiff_registry::manifest::{self, DOCUMENT_MAX_BYTES, Descriptor, Document};
 
-use super::content::{self, DOCUMENT_MAX_BYTES};
-use super::manifest::{self, Descriptor, Document};
-use super::registry::{Manifests, Registry};
+use super::content;
 use super::{Images, Resolved};
 
 /// The node that holds the lock may be paused.

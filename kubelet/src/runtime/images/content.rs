@@ -11,13 +11,13 @@ use data_encoding::HEXLOWER;
 use futures_util::{Stream, StreamExt};
 use prost_types::FieldMask;
 use sha2::{Digest, Sha256};
+use skiff_registry::manifest::{DOCUMENT_MAX_BYTES, sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::super::connection::{Connection, Lease, already_exists, ignore_not_found};
 use super::super::record::nanos;
-use super::manifest::sha256;
 
 /// Below containerd's message limit of 16 MiB, and big enough that the calls do not count.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
@@ -25,8 +25,6 @@ pub(super) const CHUNK_BYTES: usize = 1 << 20;
 const MESSAGE_BYTES: usize = 256 << 10;
 /// Messages that containerd has not acknowledged yet. Waiting for each would leave both sides idle.
 const MESSAGES_IN_FLIGHT: usize = 8;
-/// Documents are kilobytes; nobody needs one of this size.
-pub(super) const DOCUMENT_MAX_BYTES: i64 = 8 << 20;
 /// A lease that a killed skiff leaves behind ends by itself.
 pub(super) const LEASE_LIFE: Duration = Duration::from_secs(3600);
 

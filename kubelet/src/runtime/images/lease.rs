@@ -2,11 +2,11 @@
 //! A lease's expiry cannot be changed, so both move its resources to a new lease.
 
 use containerd_client::services::v1 as api;
+use skiff_registry::manifest::sha256;
 use tonic::Status;
 
 use super::super::connection::{Connection, Lease, ignore_not_found};
 use super::content::{self, LEASE_LIFE};
-use super::manifest::sha256;
 
 const PARTIAL_PREFIX: &str = "skiff-partial-";
 

@@ -5,10 +5,11 @@ use bytes::Bytes;
 use containerd_client::services::v1 as api;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use serde_json::json;
+use skiff_registry::manifest;
 use tonic::Status;
 
 use super::super::connection::Connection;
-use super::{Images, access, builtin, digest_of, manifest};
+use super::{Images, access, builtin, digest_of};
 use crate::ports::RuntimeError;
 use crate::ports::image_store::Export;
 

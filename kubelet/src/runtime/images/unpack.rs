@@ -13,6 +13,7 @@ use containerd_client::types;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use skiff_layer::store::{self, Store};
+use skiff_registry::manifest;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 
@@ -20,7 +21,7 @@ use super::super::connection::{Connection, Lease, already_exists, ignore_not_fou
 use super::content::unique;
 use super::limits::{self, Allowance, UnpackLimit};
 use super::workspace::{Feed, Staged, Workspace};
-use super::{Resolved, cache, content, flush, lease, manifest};
+use super::{Resolved, cache, content, flush, lease};
 use crate::host::keyed_mutex::KeyedMutex;
 
 /// The same as containerd's default for downloads.

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
 use skiff_cli::out::tell;
-use skiff_kubelet::runtime::reference::Reference;
+use skiff_registry::reference::Reference;
 
 const ENGINES: [&str; 2] = ["docker", "podman"];
 const ARCHIVE_EXTENSIONS: [&str; 7] = ["tar", "gz", "tgz", "zst", "tzst", "xz", "txz"];

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use skiff_kit::header_limit::HeaderLimit;
-use skiff_kubelet::runtime::STORED_BLOB_PREFIX;
+use skiff_registry::archive::STORED_BLOB_PREFIX;
 
 /// A smaller file is not worth a query.
 const LAYER_MIN_BYTES: u64 = 64 << 10;

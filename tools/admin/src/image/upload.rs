@@ -17,7 +17,7 @@ use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::{print, tell};
-use skiff_kubelet::runtime::{STORED_BLOB_PREFIX, TarStream};
+use skiff_registry::archive::{STORED_BLOB_PREFIX, TarStream};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 

@@ -12,7 +12,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde_json::{Value, json};
-use skiff_kubelet::runtime::CLUSTER_REGISTRY_HEADER;
+use skiff_registry::client::CLUSTER_REGISTRY_HEADER;
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 use http::uri::Authority;
 use http::{HeaderMap, Uri, header};
 use percent_encoding::percent_decode_str;
-use skiff_kubelet::runtime::reference::Reference;
+use skiff_registry::reference::Reference;
 
 use super::error::Error;
 

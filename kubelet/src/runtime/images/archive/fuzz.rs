@@ -2,9 +2,9 @@
 
 use std::io::{Cursor, Write};
 
+use skiff_registry::manifest::sha256;
 use tokio::sync::mpsc;
 
-use super::super::manifest::sha256;
 use super::layout::{self, Blob, Found, ManifestQueue, Step};
 use super::{Piece, send_pieces};
 

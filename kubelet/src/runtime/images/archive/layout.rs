@@ -5,10 +5,8 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Deserialize;
-
-use super::super::super::reference::Reference;
-use super::super::manifest::{self, Descriptor, Document, DocumentError};
-use crate::ports::RuntimeError;
+use skiff_registry::manifest::{self, Descriptor, Document, DocumentError};
+use skiff_registry::reference::{InvalidReference, Reference};
 
 const NAME_CONTAINERD: &str = "io.containerd.image.name";
 const NAME_OCI: &str = "org.opencontainers.image.ref.name";
@@ -76,7 +74,7 @@ pub(in crate::runtime) enum LayoutError {
     #[error("{by} names {path}, which is not in the archive")]
     Missing { by: &'static str, path: String },
     #[error(transparent)]
-    Name(RuntimeError),
+    Name(InvalidReference),
 }
 
 fn document(name: &str, bytes: &[u8]) -> Result<Document, LayoutError> {

@@ -1,30 +1,20 @@
 //! The registry client: resolves an image's name to its manifests, trying each endpoint in order.
 
-mod challenge;
-mod config;
-pub(super) mod config_file;
-mod download;
-#[cfg(test)]
-mod fuzz;
-mod http;
-mod retry;
-
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ::http::{HeaderMap, Method};
 use bytes::Bytes;
+use http::{HeaderMap, Method};
 use tonic::Status;
 
-use self::config::Registries;
-pub use self::config_file::registry_tls_settings;
-pub(super) use self::download::Downloader;
-use self::http::{Client, Fetch, HttpError};
-use super::super::reference::Reference;
-use super::content::DOCUMENT_MAX_BYTES;
 use super::manifest::{self, Descriptor, Document, DocumentError};
-use super::pull::PullOptions;
-use crate::ports::RegistryAuth;
+use crate::config::Registries;
+use crate::endpoint::{Client, Fetch, HttpError, NOT_TLS};
+use crate::keyring::RegistryAuth;
+use crate::manifest::DOCUMENT_MAX_BYTES;
+use crate::options::PullOptions;
+use crate::reference::Reference;
+use crate::retry;
 
 /// The registry of a local cluster sends it, because its tags mean nothing to other clusters.
 pub const CLUSTER_REGISTRY_HEADER: &str = "skiff-cluster-registry";
@@ -36,7 +26,7 @@ const MAX_DOCUMENTS: usize = 3;
 
 /// The messages match containerd's where it has one, because users search for them.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::runtime) enum RegistryError {
+pub enum RegistryError {
     #[error("{0}: not found")]
     NotFound(String),
     #[error("pull access denied, repository does not exist or may require authorization: {0}")]
@@ -84,7 +74,7 @@ impl RegistryError {
 
 /// The error of each endpoint that was tried. The last one alone would hide why a mirror failed.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Failures(Vec<(String, RegistryError)>);
+pub struct Failures(Vec<(String, RegistryError)>);
 
 impl std::fmt::Display for Failures {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -97,7 +87,7 @@ impl std::fmt::Display for Failures {
 }
 
 impl Failures {
-    fn add(&mut self, client: &Client<'_>, error: RegistryError) {
+    pub fn add(&mut self, client: &Client<'_>, error: RegistryError) {
         self.push(client.endpoint.base.to_string(), error);
     }
 
@@ -105,13 +95,13 @@ impl Failures {
         // Do not advise plain HTTP if it is configured and has just been tried.
         let plain = endpoint.replacen("https://", "http://", 1);
         let was_tried = self.0.iter().any(|(earlier, _)| *earlier == plain);
-        if !(was_tried && error.to_string().contains(http::NOT_TLS)) {
+        if !(was_tried && error.to_string().contains(NOT_TLS)) {
             self.0.push((endpoint, error));
         }
     }
 
     /// A later endpoint has succeeded, so the log is the only sign of a broken mirror.
-    fn log(&self, image: &Reference) {
+    pub fn log(&self, image: &Reference) {
         for (endpoint, error) in &self.0 {
             if !matches!(error, RegistryError::NotFound(_)) {
                 tracing::warn!(%image, endpoint, %error, "a registry mirror failed");
@@ -121,7 +111,7 @@ impl Failures {
 }
 
 /// The documents of an image for this platform.
-pub(super) struct Manifests {
+pub struct Manifests {
     /// What the image's name refers to.
     pub target: Descriptor,
     pub config: Descriptor,
@@ -132,10 +122,10 @@ pub(super) struct Manifests {
 }
 
 /// The endpoints of one image.
-pub(super) struct Registry<'a> {
-    reference: &'a Reference,
-    options: &'a PullOptions,
-    clients: Vec<Client<'a>>,
+pub struct Registry<'a> {
+    pub reference: &'a Reference,
+    pub options: &'a PullOptions,
+    pub clients: Vec<Client<'a>>,
     is_cluster_registry: AtomicBool,
 }
 
@@ -272,7 +262,7 @@ impl<'a> Registry<'a> {
         endpoint: usize,
         method: Method,
         name: &str,
-    ) -> Result<::http::Response<hyper::body::Incoming>, HttpError> {
+    ) -> Result<http::Response<hyper::body::Incoming>, HttpError> {
         let is_last = endpoint + 1 == self.clients.len();
         let max_attempts = if is_last { retry::MAX_ATTEMPTS } else { retry::MAX_MIRROR_ATTEMPTS };
         let (path, accept) = (format!("manifests/{name}"), ACCEPTED.join(", "));
@@ -283,7 +273,7 @@ impl<'a> Registry<'a> {
         Ok(response)
     }
 
-    fn explain(&self, error: HttpError) -> RegistryError {
+    pub fn explain(&self, error: HttpError) -> RegistryError {
         match error.status().map(|status| status.as_u16()) {
             Some(404) => RegistryError::NotFound(self.reference.to_string()),
             Some(401 | 403) => RegistryError::Denied(error),

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_saphyr::{DuplicateKeyPolicy, Spanned};
 
-use crate::runtime::keyring::{canonical_host, decode_auth};
-use crate::runtime::reference::Reference;
+use crate::keyring::{canonical_host, decode_auth};
+use crate::reference::Reference;
 
 const WILDCARD: &str = "*";
 const DOCKER_HUB: &str = "registry-1.docker.io";

@@ -3,8 +3,6 @@
 
 use std::fmt;
 
-use crate::ports::RuntimeError;
-
 const DEFAULT_DOMAIN: &str = "docker.io";
 const NAME_MAX_CHARS: usize = 255;
 const TAG_MAX_CHARS: usize = 128;
@@ -18,9 +16,16 @@ pub struct Reference {
     pub digest: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("image {reference}: {why}")]
+pub struct InvalidReference {
+    pub reference: String,
+    pub why: String,
+}
+
 impl Reference {
-    pub fn parse(text: &str) -> Result<Reference, RuntimeError> {
-        parse(text).map_err(|why| RuntimeError::InvalidImageName {
+    pub fn parse(text: &str) -> Result<Reference, InvalidReference> {
+        parse(text).map_err(|why| InvalidReference {
             reference: text.to_owned(),
             why: format!("couldn't parse image name {text:?}: {why}"),
         })

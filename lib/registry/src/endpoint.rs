@@ -22,15 +22,14 @@ use skiff_kit::pki::Identity;
 use skiff_kit::tls::{bundle, unverified};
 use skiff_kit::{bounded, causes, dial};
 
-use super::super::pull::PullOptions;
 use super::challenge::{Challenge, refresh_form, token_url};
 use super::config::{Endpoint, Login, Registries, is_loopback};
 use super::{config_file, retry};
-use crate::ports::RegistryAuth;
-use crate::runtime::keyring::canonical_host;
+use crate::keyring::{RegistryAuth, canonical_host};
+use crate::options::PullOptions;
 
 /// What rustls reports when a server answers in plain HTTP.
-pub(super) const NOT_TLS: &str = "InvalidContentType";
+pub const NOT_TLS: &str = "InvalidContentType";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same as containerd's limit for a manifest.
 const DOCUMENT_MAX_BYTES: usize = 4 << 20;

@@ -7,11 +7,19 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde::Deserialize;
 use skiff_proto::model::Secret;
 
-use crate::ports::RegistryAuth;
-use crate::runtime::reference::Reference;
+use crate::reference::Reference;
 
 /// Each credential costs a pull attempt.
 const MAX_CREDENTIALS: usize = 32;
+
+#[derive(Clone, Default)]
+pub struct RegistryAuth {
+    pub username: String,
+    pub password: String,
+    /// The UID of the pull secret that contains these credentials, if there is one.
+    pub secret_uid: Option<String>,
+}
+skiff_kit::debug_only!(RegistryAuth: username secret_uid);
 
 /// Why a Secret is not a pull secret. The messages never quote its data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,15 +7,16 @@ use std::time::Instant;
 use http::{Method, Response, StatusCode, header};
 use hyper::body::{Body, Incoming};
 use skiff_layer::blob::Check;
+use skiff_registry::client::{Failures, Registry, RegistryError};
+use skiff_registry::endpoint::{Client, Fetch, HttpError};
+use skiff_registry::manifest::Descriptor;
+use skiff_registry::retry;
 use tonic::{Code, Status};
 
-use super::super::cache::{Blobs, Presence};
-use super::super::content::Writer;
-use super::super::limits;
-use super::super::manifest::Descriptor;
-use super::super::workspace::Feed;
-use super::http::{Client, Fetch, HttpError};
-use super::{Failures, Registry, RegistryError, retry};
+use super::cache::{Blobs, Presence};
+use super::content::Writer;
+use super::limits;
+use super::workspace::Feed;
 use crate::host::keyed_mutex::KeyedMutex;
 use crate::runtime::connection::{Connection, Lease};
 
@@ -27,7 +28,7 @@ const SPACE_CHECK_INTERVAL_BYTES: u64 = 8 << 20;
 /// Receives the number of bytes that are stored so far.
 type Report<'a> = &'a (dyn Fn(u64) + Sync);
 
-pub(in crate::runtime::images) struct Downloader<'a> {
+pub(super) struct Downloader<'a> {
     pub connection: &'a Connection,
     pub lease: &'a Lease,
     /// By registry and digest, so that images with a common layer download it once. Any registry can

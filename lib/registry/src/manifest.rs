@@ -7,21 +7,19 @@ use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::ports::ImageConfig;
-
-pub(in crate::runtime) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-pub(in crate::runtime) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-pub(in crate::runtime) const DOCKER_LIST: &str =
-    "application/vnd.docker.distribution.manifest.list.v2+json";
-pub(in crate::runtime) const DOCKER_MANIFEST: &str =
-    "application/vnd.docker.distribution.manifest.v2+json";
+/// Documents are kilobytes; nobody needs one of this size.
+pub const DOCUMENT_MAX_BYTES: i64 = 8 << 20;
+pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
+pub const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
 /// The kernel's overlayfs stacks no more.
 const LAYERS_MAX: usize = 500;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(in crate::runtime) struct Descriptor {
+pub struct Descriptor {
     #[serde(default)]
     pub media_type: String,
     pub digest: String,
@@ -33,7 +31,7 @@ pub(in crate::runtime) struct Descriptor {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::runtime) struct Platform {
+pub struct Platform {
     #[serde(default)]
     pub architecture: String,
     #[serde(default)]
@@ -57,7 +55,7 @@ impl Platform {
 /// An index or a manifest: which one, its fields tell.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(in crate::runtime) struct Document {
+pub struct Document {
     pub schema_version: u32,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub media_type: String,
@@ -71,7 +69,7 @@ pub(in crate::runtime) struct Document {
 
 /// Why the bytes are no document of an image.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::runtime) enum DocumentError {
+pub enum DocumentError {
     #[error("not a manifest: {0}")]
     Manifest(serde_json::Error),
     #[error("schema version {0} is not supported")]
@@ -140,10 +138,7 @@ impl Document {
 }
 
 /// The manifest of an index for this machine. Attestations carry the platform `unknown`.
-pub(in crate::runtime) fn choose<'a>(
-    manifests: &'a [Descriptor],
-    architecture: &str,
-) -> Option<&'a Descriptor> {
+pub fn choose<'a>(manifests: &'a [Descriptor], architecture: &str) -> Option<&'a Descriptor> {
     let fits = |one: &&Descriptor| match &one.platform {
         Some(platform) => platform.is_linux_on(architecture),
         None => false,
@@ -160,18 +155,32 @@ pub(in crate::runtime) fn choose<'a>(
         .or_else(|| manifests.iter().find(|one| one.platform.is_none()))
 }
 
-pub(in crate::runtime) use skiff_kit::version::architecture;
+/// What an image says about how to run it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageConfig {
+    pub entrypoint: Vec<String>,
+    pub cmd: Vec<String>,
+    pub env: Vec<String>,
+    pub working_dir: String,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
+    /// `user`, `uid`, `user:group` or empty.
+    pub user: String,
+    pub stop_signal: String,
+}
+
+pub use skiff_kit::version::architecture;
 
 /// An image's configuration file.
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(in crate::runtime) struct ConfigFile {
+pub struct ConfigFile {
     #[serde(default)]
     config: Option<ConfigPart>,
     pub rootfs: RootFs,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(in crate::runtime) struct RootFs {
+pub struct RootFs {
     pub diff_ids: Vec<String>,
 }
 
@@ -207,7 +216,7 @@ impl ConfigFile {
 }
 
 /// The names of the snapshots of the layers, bottom first: each is the digest of the one below and its own.
-pub(in crate::runtime) fn chain_ids(diff_ids: &[String]) -> Vec<String> {
+pub fn chain_ids(diff_ids: &[String]) -> Vec<String> {
     let mut chain: Vec<String> = Vec::with_capacity(diff_ids.len());
     for diff_id in diff_ids {
         let next = match chain.last() {
@@ -219,7 +228,7 @@ pub(in crate::runtime) fn chain_ids(diff_ids: &[String]) -> Vec<String> {
     chain
 }
 
-pub(in crate::runtime) fn sha256(bytes: &[u8]) -> String {
+pub fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use skiff_kit::bounded;
 use skiff_kit::text::{self, Format};
 
-use super::super::manifest::sha256;
 use super::config::{ParseError, Registries, TlsSettings};
+use crate::manifest::sha256;
 
 const MAX_FILE_BYTES: usize = 1 << 20;
 

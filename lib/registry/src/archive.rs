@@ -5,6 +5,8 @@ use std::io::{self, BufReader, Cursor, Read};
 use liblzma::bufread::XzDecoder;
 use liblzma::stream::{CONCATENATED, Stream};
 
+/// A symbolic link to this text and a digest stands for a blob that the node already has.
+pub const STORED_BLOB_PREFIX: &str = "skiff-stored:";
 /// Enough for every compression level of zstd and xz, and for `zstd --long`.
 const MAX_WINDOW_BYTES: u64 = 128 << 20;
 /// What the xz decoder needs in addition to its window.
@@ -66,7 +68,7 @@ impl<'a> TarStream<'a> {
 
     /// Reads past the last entry, so that the decoder verifies its checksum. gzip is exempt, because
     /// earlier releases accept a gzip stream that other data follows.
-    pub(super) fn finish(self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         if matches!(self.format, "zstd" | "xz") {
             io::copy(&mut self.take(MAX_PADDING_BYTES), &mut io::sink())?;
         }
