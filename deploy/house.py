@@ -71,7 +71,7 @@ CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc"
 CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
 PLATFORM_FILES = re.compile(
-    r"tools/cli/src/platform/unix\.rs|lib/kit/src/(bounded|clock/timerfd|dial|inotify|memory|process_log)\.rs"
+    r"tools/cli/src/platform/unix\.rs|lib/kit/src/(bounded|clock/timerfd|dial|inotify|manifest_dir|memory|process_log)\.rs"
     r"|lib/host/src/(cgroup|disk|disk_usage|limits|mounts|netlink|netns|program|reclaimable|rootless|rtnetlink/\w+|tree)\.rs"
 )
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
@@ -86,7 +86,7 @@ WITHOUT_TARGET = re.compile(
 NOT_FOR_THIS_SHELL = re.compile(r"[^`]*(`|</code>) (on (a|the) (server|nodes?)|will not show|may still show|can restore|has finished|says)\b")
 # Other text that looks like a command, by file.
 NOT_COMMANDS = {
-    "tools/admin/src/manifests/prune.rs": "skiff status",  # A server's log.
+    "cluster/src/manifests/prune.rs": "skiff status",  # A server's log.
     "tools/admin/src/registries.rs": "skiff image pull",  # A server's log.
     "tools/admin/src/snapshot.rs": 'skiff {}"',  # A version.
     "tools/admin/src/token.rs": "skiff {role} --server",  # The join command, for another machine.

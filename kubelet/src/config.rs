@@ -4,7 +4,6 @@ pub mod cgroups;
 pub mod eviction;
 pub mod host_state;
 pub mod image_gc;
-pub mod problems;
 pub mod shutdown;
 
 use std::collections::BTreeMap;
@@ -16,12 +15,12 @@ use std::time::Duration;
 use skiff_host::disk::Disks;
 use skiff_kit::bounded;
 use skiff_proto::model::Taint;
+use skiff_proto::node::conditions::Problems;
 pub use skiff_volume::config::TRASH_RETENTION;
 use tokio::sync::watch;
 
 use self::cgroups::{KUBEPODS, Layout};
 use self::host_state::HostState;
-use self::problems::Problems;
 use self::shutdown::{Grace, NodeShutdown};
 use crate::host::cni_dirs::CniDirs;
 

@@ -17,6 +17,7 @@ pub mod json;
 pub mod meta;
 pub mod model;
 pub mod names;
+pub mod node;
 pub mod object;
 pub mod placement;
 pub mod policy_rules;

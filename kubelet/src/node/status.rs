@@ -6,16 +6,14 @@ use std::time::SystemTime;
 use skiff_proto::model::{
     ContainerImage, DaemonEndpoint, NodeAddress, NodeDaemonEndpoints, NodeStatus, NodeSystemInfo,
 };
+use skiff_proto::node::conditions::{COMPONENT_FAILING, POLICY_UNAVAILABLE, Problems};
 use skiff_proto::{Condition, Quantity, Timestamp};
 
 use crate::config::Config;
 use crate::config::eviction::Pressure;
-use crate::config::problems::{COMPONENT_FAILING, Problems};
 use crate::host::capacity::{Machine, architecture};
 use crate::ports::Image;
 
-/// A condition that is present only while it is true.
-pub const POLICY_UNAVAILABLE: &str = "NetworkPolicyUnavailable";
 /// Also present only while it is true.
 pub const LIMITS_UNAVAILABLE: &str = "ResourceLimitsUnavailable";
 /// A node tells of its largest images only.
@@ -185,8 +183,9 @@ pub fn beat(mut status: NodeStatus, now: SystemTime) -> NodeStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     fn input<'a>(config: &'a Config, machine: &'a Machine, previous: &'a NodeStatus) -> Input<'a> {
         Input {

@@ -10,15 +10,16 @@ use skiff_client::event::Recorder;
 use skiff_client::{Api, DeleteOptions, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::edge;
+use skiff_kit::manifest_dir::{self, Files, ManifestDir, Reporter};
 use skiff_proto::{ObjectKey, Status, resource};
 use tokio_util::sync::CancellationToken;
 
 use super::StaticPods;
 use super::manifest::StaticPod;
-use super::manifest_dir::{self, Files, ManifestDir, Reporter};
 use super::plan::{MirrorAction, PodAction, Started, resumes};
 use crate::config::Config;
 use crate::orphans::Orphans;
+use crate::pod::reference::about_node;
 use crate::pod::source::is_static_uid;
 use crate::worker::Workers;
 
@@ -48,6 +49,12 @@ pub struct StaticPodManager {
 }
 
 impl StaticPodManager {
+    fn reporter(&self) -> Reporter {
+        let recorder = self.recorder.clone();
+        let node = about_node(&self.config);
+        Reporter::new(move |reason, message| recorder.warning(&node, reason, message))
+    }
+
     /// Runs until the kubelet stops.
     pub async fn run(&self) {
         tokio::join!(
@@ -59,7 +66,7 @@ impl StaticPodManager {
 
     async fn follow_directory(&self) {
         let (shared, path) = (&self.static_pods, &self.config.static_pod_dir());
-        let mut reporter = Reporter::new(self.recorder.clone(), &self.config.node_name);
+        let mut reporter = self.reporter();
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_FILE_RETRY);
         let (mut watched, mut manifests) = (None, Manifests::new());
         loop {
@@ -203,7 +210,7 @@ impl StaticPodManager {
         let shared = &self.static_pods;
         shared.mirrors_known.cancelled().await;
         shared.listed.cancelled().await;
-        let mut reporter = Reporter::new(self.recorder.clone(), &self.config.node_name);
+        let mut reporter = self.reporter();
         let (mut backoff, mut failures) = (Backoff::new(FIRST_RETRY, LAST_MIRROR_RETRY), 0_u32);
         loop {
             let actions = {

@@ -7,7 +7,6 @@
 
 mod driver;
 mod manifest;
-pub mod manifest_dir;
 mod plan;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use skiff_client::event::Recorder;
 use skiff_client::{Api, Target};
 use skiff_kit::edge;
 use skiff_proto::model::{Pod, RuntimeClass};
+use skiff_proto::node::conditions::DNS_UNAVAILABLE;
 use skiff_proto::resource::RUNTIME_CLASSES;
 
 use super::error::SyncError;
@@ -16,7 +17,6 @@ use super::mounts::SANDBOX_FILES;
 use super::pod_dir::{NETWORK_FILE, POD_FILE, network_key_of};
 use super::{Observed, PodLogs, pod_dir};
 use crate::config::Config;
-use crate::config::problems::DNS_UNAVAILABLE;
 use crate::host::capacity::NodeSize;
 use crate::host::cgroup::Cgroups;
 use crate::host::start_limit::{Priority, StartLimit};

@@ -21,6 +21,7 @@ pub mod gojson;
 mod invalid;
 pub mod json_path;
 mod kind_ref;
+pub mod manifest;
 pub mod measured;
 pub mod openapi;
 pub mod path;

@@ -22,6 +22,8 @@ pub mod http;
 #[cfg(target_os = "linux")]
 pub mod inotify;
 pub mod intern;
+#[cfg(target_os = "linux")]
+pub mod manifest_dir;
 #[cfg(all(target_os = "linux", feature = "memory"))]
 pub mod memory;
 pub mod metrics;

@@ -8,8 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use skiff_cluster::leadership::Ready;
 use skiff_kit::metrics::{self, Registration};
-use skiff_kubelet::config::problems::{DNS_UNAVAILABLE, Problems};
-use skiff_kubelet::node::status::POLICY_UNAVAILABLE;
+use skiff_proto::node::conditions::{DNS_UNAVAILABLE, POLICY_UNAVAILABLE, Problems};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use http::{Method, Response, StatusCode};
 use skiff_kit::health::text;
-use skiff_kubelet::config::problems::Problems;
+use skiff_proto::node::conditions::Problems;
 use tokio::net::TcpListener;
 
 /// The kubelet's own health port, which node-problem-detector checks. The node works without it, so

@@ -126,7 +126,7 @@ pub fn manifests(
     component(|api: Access, part: Context| async move {
         let api = api.as_user("system:skiff:manifests", &["system:masters"]);
         part.ready()();
-        let running = skiff_admin::manifests::run(
+        let running = skiff_cluster::manifests::run(
             api,
             settings.data_dir.clone(),
             settings.node_name.clone(),
@@ -164,7 +164,7 @@ pub fn conditions(
         part.ready()();
         let (name, address) = (settings.node_name.clone(), settings.api_address());
         let running =
-            skiff_admin::server_conditions::publish(api, name, address, conditions.subscribe());
+            skiff_cluster::server_conditions::publish(api, name, address, conditions.subscribe());
         part.shutdown.run_until_cancelled(running).await;
         Ok(())
     })

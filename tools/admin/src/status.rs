@@ -7,17 +7,16 @@ use skiff_cli::connect::{self, explain};
 use skiff_cli::out::print;
 use skiff_cli::{Global, machines, table};
 use skiff_client::Api;
+use skiff_cluster::manifests::kept::Kept;
 use skiff_cluster::node::holder::rejected_address;
-use skiff_inspect::kept::Kept;
+use skiff_cluster::server_conditions;
 use skiff_inspect::quorum::{data_differs, has_quorum, is_healthy, local_verdict, state, verdict};
 use skiff_inspect::why::{self, Cause};
-use skiff_kubelet::node::status::POLICY_UNAVAILABLE;
 use skiff_proto::grpc::join::Server;
 use skiff_proto::model::Node;
+use skiff_proto::node::conditions::POLICY_UNAVAILABLE;
 use skiff_proto::resource::NODES;
 use skiff_proto::status::reason;
-
-use crate::server_conditions;
 
 #[derive(Debug, Args)]
 pub struct StatusArgs {}
@@ -103,7 +102,7 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         }
         Err(status) => print(format_args!("Cannot read the record of backups: {status}\n")),
     }
-    match skiff_inspect::kept::read(&*api).await {
+    match skiff_cluster::manifests::kept::read(&*api).await {
         Ok(records) => print(format_args!("{}", kept_objects(records.into_values().flatten()))),
         Err(status) => print(format_args!("Cannot read the record of kept objects: {status}\n")),
     }

@@ -17,7 +17,6 @@ pub mod forward;
 pub mod gateway;
 pub mod goyaml;
 pub mod history;
-pub mod kept;
 pub mod local;
 pub mod quorum;
 pub mod rules;

@@ -5,6 +5,7 @@
 //! is deleted only by the last server that has it.
 
 mod inventory;
+pub mod kept;
 mod plan;
 mod prune;
 
@@ -25,9 +26,9 @@ use skiff_client::{Api, FieldValidation, Patch, ResourceInfo, Target, WriteOptio
 use skiff_host::disk::Disks;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::edge;
-use skiff_kubelet::static_pod::manifest_dir::{self, Files, ManifestDir, Reporter};
-use skiff_proto::Object;
+use skiff_kit::manifest_dir::{self, Files, ManifestDir, Reporter};
 use skiff_proto::model::PartialObjectMetadata;
+use skiff_proto::{Object, ObjectReference};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -107,7 +108,15 @@ impl Applier {
 
     async fn run(mut self, node_name: &str, problem: &watch::Sender<Option<String>>) {
         let recorder = Recorder::new(self.api.clone(), "manifests", node_name);
-        let mut reporter = Reporter::new(recorder, node_name);
+        let node = ObjectReference {
+            api_version: "v1".into(),
+            kind: "Node".into(),
+            name: node_name.into(),
+            uid: node_name.into(),
+            ..Default::default()
+        };
+        let mut reporter =
+            Reporter::new(move |reason, message| recorder.warning(&node, reason, message));
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
             let next_prune = Box::pin(self.sync()).await.unwrap_or_else(|why| {
@@ -299,8 +308,9 @@ fn parse(files: Files) -> anyhow::Result<(Vec<Document>, Vec<String>)> {
     let (mut documents, mut errors) = (Vec::new(), Vec::new());
     for (file, text) in files {
         let text = text.with_context(|| format!("cannot read {file}"));
-        let parsed: anyhow::Result<Vec<_>> =
-            text.and_then(|text| skiff_cli::manifest::parse(&file, &text).into_iter().collect());
+        let parsed: anyhow::Result<Vec<_>> = text.and_then(|text| {
+            Ok(skiff_kinds::manifest::parse(&file, &text).into_iter().collect::<Result<_, _>>()?)
+        });
         match parsed {
             Ok(parsed) => documents.extend(
                 parsed.into_iter().map(|one| Document { file: one.source, object: one.object }),

@@ -12,11 +12,10 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use nix::sys::inotify::{AddWatchFlags as Flags, WatchDescriptor};
-use skiff_client::event::Recorder;
 use skiff_host::disk::Disks;
-use skiff_kit::inotify::AsyncInotify;
-use skiff_kit::{bounded, edge};
-use skiff_proto::ObjectReference;
+
+use crate::inotify::AsyncInotify;
+use crate::{bounded, edge};
 
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const MAX_ENTRIES: usize = 1000;
@@ -248,21 +247,16 @@ fn read_file(path: &Path) -> io::Result<String> {
 /// Reports the errors of a directory in the log and as Events of the Node, without repeating them
 /// at every retry.
 pub struct Reporter {
-    recorder: Recorder,
-    node: ObjectReference,
+    record_event: RecordEvent,
     reported: HashMap<String, Instant>,
 }
 
+/// Takes an Event's reason and message.
+type RecordEvent = Box<dyn Fn(&str, &str) + Send + Sync>;
+
 impl Reporter {
-    pub fn new(recorder: Recorder, node_name: &str) -> Self {
-        let node = ObjectReference {
-            api_version: "v1".into(),
-            kind: "Node".into(),
-            name: node_name.into(),
-            uid: node_name.into(),
-            ..Default::default()
-        };
-        Self { recorder, node, reported: HashMap::new() }
+    pub fn new(record_event: impl Fn(&str, &str) + Send + Sync + 'static) -> Self {
+        Self { record_event: Box::new(record_event), reported: HashMap::new() }
     }
 
     /// Takes all current errors, each with its Event reason.
@@ -274,7 +268,7 @@ impl Reporter {
             let last = before.get(message).copied().filter(|at| at.elapsed() < REPORT_INTERVAL);
             if last.is_none() {
                 tracing::warn!(reason, "{message}");
-                self.recorder.warning(&self.node, reason, message);
+                (self.record_event)(reason, message);
             }
             self.reported.insert(message.to_owned(), last.unwrap_or_else(Instant::now));
         }

@@ -2,7 +2,8 @@
 //! this check, `metadata` is an object or absent, and names, labels and annotations are texts.
 
 use serde_json::Value;
-use skiff_kinds::gojson::json_type;
+
+use crate::gojson::json_type;
 
 /// Why an object cannot be taken, as kubectl puts it behind `unable to decode "x.yaml": `.
 pub fn fault(object: &Value) -> Option<String> {
@@ -65,8 +66,9 @@ fn identity(object: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     /// As kubectl 1.32 says it.
     #[test]

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skiff_client::{ResourceInfo, Target};
-pub use skiff_inspect::kept::OWNER_PREFIX;
-use skiff_inspect::kept::PRUNE;
 use skiff_proto::Resource;
 use skiff_proto::resource::{
     CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
     STATEFUL_SETS,
 };
+
+pub use crate::manifests::kept::OWNER_PREFIX;
+use crate::manifests::kept::PRUNE;
 
 /// How long an object must be missing from the manifests before it is pruned.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(60);

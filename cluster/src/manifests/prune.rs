@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use skiff_client::{
     Api, DeleteOptions, ListOptions, Patch, Propagation, ResourceInfo, Target, WriteOptions,
 };
-use skiff_inspect::kept::{self, Kept};
 use skiff_proto::{Object, resource};
 
 use super::plan::{self, ObjectId, Prune};
 use super::{annotate, annotations};
+use crate::manifests::kept::{self, Kept};
 
 /// Prunes for one pass over the directory.
 pub struct Pruner<'a> {

@@ -1,4 +1,4 @@
-//! The problems of the other components in the kubelet's process, which become Node conditions.
+//! The problems of the other components in a node's process, which become Node conditions.
 
 use std::collections::BTreeMap;
 
@@ -9,3 +9,4 @@ pub type Problems = BTreeMap<&'static str, String>;
 pub const COMPONENT_FAILING: &str = "ComponentFailing";
 /// While it holds, new pods that need cluster DNS wait.
 pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
+pub const POLICY_UNAVAILABLE: &str = "NetworkPolicyUnavailable";

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
-use skiff_kubelet::config::problems::Problems;
 use skiff_proto::Status;
 use skiff_proto::model::{ConfigMap, Endpoints};
+use skiff_proto::node::conditions::Problems;
 use skiff_proto::resource::{CONFIG_MAPS, ENDPOINTS};
 use tokio::sync::watch;
 

@@ -1,0 +1,3 @@
+//! What nodes exchange with the tools and the other components.
+
+pub mod conditions;
