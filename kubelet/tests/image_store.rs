@@ -5,8 +5,9 @@ use std::io::Cursor;
 use std::process::Command;
 
 use futures_util::TryStreamExt;
-use skiff_kubelet::ports::image_store::{Archive, ImageStore, StoredImage};
+use skiff_kubelet::ports::image_store::{Archive, ImageStore};
 use skiff_kubelet::ports::{Image, Phase, RegistryAuth, Runtime};
+use skiff_registry::stored::StoredImage;
 
 use crate::support::registry::Registry;
 use crate::support::{Host, archive};

@@ -4,6 +4,7 @@ mod command;
 mod config;
 mod global_flags;
 mod help;
+mod kubelet_tools;
 mod parent;
 mod privacy;
 #[cfg(test)]
@@ -149,7 +150,9 @@ async fn dispatch(mut cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
         Command::Member(args) => admin::member::run(args).await,
         Command::Cert(args) => admin::cert::run(&cli.global, args).await,
         Command::SecretsEncrypt(args) => admin::secrets_encrypt::run(args).await,
-        Command::Image(args) => admin::image::run(&cli.global, args, local.is_some()).await,
+        Command::Image(args) => {
+            admin::image::run(&cli.global, args, local.is_some(), &kubelet_tools::NodeRuntime).await
+        }
         Command::Check(args) if args.rootless => local_cluster::check().await,
         Command::Check(args) if local.is_some() => {
             Ok(admin::check::run_pods(&cli.global, args.node_name()).await)

@@ -1,18 +1,8 @@
 //! Lists and removes images for `skiff image`, which runs on the node or calls it through the API server.
 
-use serde::{Deserialize, Serialize};
+use skiff_registry::stored::{ListedImage, short_id};
 
 use crate::ports::{Image, Runtime, RuntimeError};
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ListedImage {
-    pub name: String,
-    pub id: String,
-    pub size_bytes: u64,
-    pub pinned: bool,
-    pub in_use: bool,
-}
 
 /// One item for each name, sorted.
 pub async fn list(runtime: &dyn Runtime) -> Result<Vec<ListedImage>, RuntimeError> {
@@ -45,9 +35,4 @@ pub async fn expand_id(runtime: &dyn Runtime, name: &str) -> String {
         return image.id;
     }
     name.to_owned()
-}
-
-/// The first twelve digits of a digest.
-pub fn short_id(digest: &str) -> String {
-    digest.strip_prefix("sha256:").unwrap_or(digest).chars().take(12).collect()
 }

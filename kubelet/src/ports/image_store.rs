@@ -3,35 +3,14 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+pub use skiff_registry::stored::StoredImage;
 
 use crate::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
-
-/// An image on this node, with all of its names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredImage {
-    /// Digest of the manifest or index.
-    pub id: String,
-    /// Normalized references.
-    pub names: Vec<String>,
-    /// Garbage collection never removes a pinned image.
-    pub pinned: bool,
-    /// A container or an image volume uses it, or it is protected for a pod.
-    pub in_use: bool,
-    /// When it was last pulled, imported, pinned or unpinned.
-    pub updated_at: SystemTime,
-}
-
-impl StoredImage {
-    /// True if `reference` is one of the image's names, or ends with its digest.
-    pub fn matches(&self, reference: &str) -> bool {
-        reference.ends_with(&self.id) || self.names.iter().any(|name| name == reference)
-    }
-}
 
 /// The size of the filesystem that holds the images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,12 +5,11 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 use containerd_client::services::v1 as api;
+use skiff_registry::stored::StoredImage;
 
 use super::protected_images::ProtectedImages;
 use super::{Containerd, Inner};
-use crate::ports::image_store::{
-    Archive, DiskSpace, Export, ImageStore, LastKnownImage, StoredImage,
-};
+use crate::ports::image_store::{Archive, DiskSpace, Export, ImageStore, LastKnownImage};
 use crate::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
 
 impl Containerd {

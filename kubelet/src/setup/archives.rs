@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use skiff_registry::archive::is_archive;
+
 use super::Setup;
 use crate::ports::Runtime;
 use crate::runtime::Containerd;
 
-const ENDINGS: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst", ".tar.xz", ".txz"];
 /// Of the folder; the rest is left alone, with a word.
 const MAX_ARCHIVES: usize = 1000;
 
@@ -79,10 +80,6 @@ pub(super) fn forget_imports(setup: &Setup) {
 /// In containerd's directory, so that it is deleted together with the images.
 fn imported_file(setup: &Setup) -> PathBuf {
     setup.data_dir().join("containerd").join("archives")
-}
-
-pub fn is_archive(name: &str) -> bool {
-    ENDINGS.iter().any(|ending| name.ends_with(ending))
 }
 
 fn archives(dir: &Path) -> Vec<(PathBuf, String)> {

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use nix::mount::{MsFlags, mount};
 use serde_json::{Value, json};
-use skiff_kubelet::ports::image_store::StoredImage;
 use skiff_proto::resource::NODES;
+use skiff_registry::stored::StoredImage;
 
 use crate::fakes::{Node, condition, container, eventually, one};
 

@@ -101,6 +101,12 @@ fn has_valid_checksum(header: &tar::Header) -> bool {
     header.cksum().ok() == expected.cksum().ok()
 }
 
+const ENDINGS: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst", ".tar.xz", ".txz"];
+
+pub fn is_archive(name: &str) -> bool {
+    ENDINGS.iter().any(|ending| name.ends_with(ending))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

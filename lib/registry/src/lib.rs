@@ -13,3 +13,4 @@ pub mod manifest;
 pub mod options;
 pub mod reference;
 pub mod retry;
+pub mod stored;

@@ -13,6 +13,7 @@ use skiff_proxy::pod_network::used_wireguard;
 use super::groups::{BackendArgs, FolderArgs, MachineArgs, PodRangeArgs, RuleArgs, ServiceArgs};
 use super::ports::Listener;
 use super::{Common, NodeConfig, ServerArgs, ServerConfig, file, needs, network};
+use crate::kubelet_tools::runtimes;
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
@@ -97,7 +98,11 @@ fn node(mut flags: ServerArgs, data_dir: &Path, skip_ports: bool) -> anyhow::Res
         ip: common.addresses.node_ip,
         ip_source: config.check_node_ip().map(|()| common.addresses.choice.to_string()),
         needs: needs::of(&config.components, false),
-        runtime: config.components.kubelet.map(|kubelet| kubelet.setup.runtime),
+        runtimes: config
+            .components
+            .kubelet
+            .map(|kubelet| runtimes(&kubelet.setup.runtime))
+            .unwrap_or_default(),
         pod_network: config.components.pod_network,
         firewall: network::firewall(common),
         listening_ports: if skip_ports { Vec::new() } else { listening_ports(common) },

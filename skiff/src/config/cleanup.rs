@@ -4,6 +4,7 @@ use clap::Args;
 use skiff_admin::cleanup::Node;
 
 use super::{ServerArgs, ServerConfig};
+use crate::kubelet_tools::StoppedKubelet;
 
 #[derive(Debug, Args)]
 pub struct CleanupArgs {
@@ -24,7 +25,11 @@ impl CleanupArgs {
         let config = ServerConfig::from_args(flags)?;
         Ok(Node {
             usage: config.usage(),
-            kubelet: config.node.components.kubelet.map(|kubelet| kubelet.setup),
+            kubelet: config
+                .node
+                .components
+                .kubelet
+                .map(|kubelet| Box::new(StoppedKubelet(kubelet.setup)) as _),
             network_policy: config.node.common.enabled.network_policy,
             dns: config.node.common.own_dns(),
             kubeconfig: config.control_plane.kubeconfig,

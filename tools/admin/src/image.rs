@@ -7,19 +7,17 @@ mod manage;
 mod remote;
 mod upload;
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 pub use skiff_backup::volumes::format_bytes;
 use skiff_cli::out::{print, tell};
-use skiff_kubelet::image::manage::short_id;
-use skiff_kubelet::ports::image_store::{Archive, ImageStore};
-use skiff_kubelet::runtime::{Config, Containerd};
-use skiff_kubelet::setup::own_containerd;
+use skiff_registry::stored::short_id;
 
 use self::remote::NodeArgs;
+use crate::image_store::{Runtime, Settings};
 use crate::node_dirs::NodeDirArgs;
 use crate::registries::RegistryArgs;
 
@@ -100,6 +98,7 @@ pub async fn run(
     global: &skiff_cli::Global,
     args: ImageArgs,
     is_local_cluster: bool,
+    runtime: &dyn Runtime,
 ) -> anyhow::Result<i32> {
     if let Image::Import { archives, .. } = &args.command {
         anyhow::ensure!(
@@ -135,13 +134,10 @@ pub async fn run(
     }
     let data_dir = args.dirs.data_dir();
     let run_dir = args.dirs.run_dir();
-    let socket = match args.containerd_address {
-        Some(socket) => socket,
-        None => {
-            args.dirs.check_same_node()?;
-            own_containerd(&data_dir, &run_dir).socket()
-        }
-    };
+    let socket = args.containerd_address;
+    if socket.is_none() {
+        args.dirs.check_same_node()?;
+    }
     let hint = match args.command {
         Image::Import { .. } => ". To import through the API server, add --all-nodes or --node",
         Image::List { .. } | Image::Remove { .. } => ". For other nodes, add --all-nodes or --node",
@@ -151,44 +147,42 @@ pub async fn run(
         Image::Pull { registries, .. } => registries.clone().or_published(&run_dir),
         _ => RegistryArgs::default(),
     };
-    let config =
-        Config { pull: pull.pull_options(), state_dir: run_dir, data_dir, ..Config::new(&socket) };
-    let runtime = Containerd::connect(config).await.map_err(|error| {
+    let settings = Settings { socket, data_dir, run_dir, pull: pull.pull_options() };
+    let runtime = &*runtime.connect(settings).await.map_err(|error| {
         anyhow::anyhow!(
             "{error}; check that skiff is running on this host, or set --containerd-address{hint}"
         )
     })?;
     match args.command {
         Image::Import { archives, no_pin, .. } => {
-            for path in archives {
-                let pin = !no_pin;
-                let from = |path, content| Archive { path, content, pin, copy_of: None };
-                let archive = match engine::image_name(&path) {
-                    Some(name) => from(path, Box::new(engine::save(&name)?)),
+            for mut path in archives {
+                let content: Option<Box<dyn Read + Send>> = match engine::image_name(&path) {
+                    Some(name) => Some(Box::new(engine::save(&name)?)),
                     None if path == Path::new(STDIN) => {
-                        from("stdin".into(), Box::new(std::io::stdin()))
+                        path = "stdin".into();
+                        Some(Box::new(std::io::stdin()))
                     }
-                    None => Archive::open(&path, pin)?,
+                    None => None,
                 };
-                for image in runtime.import_archive(archive).await? {
-                    print(format_args!("imported {}\n", image.reference));
-                    warn_if_latest(&image.reference);
+                for name in runtime.import(path, content, !no_pin).await? {
+                    print(format_args!("imported {name}\n"));
+                    warn_if_latest(&name);
                 }
             }
         }
-        Image::List { output, .. } => manage::list(&runtime, output).await?,
+        Image::List { output, .. } => manage::list(runtime, output).await?,
         Image::Pull { image, .. } => {
             if let Some(warning) = pull.missing_file() {
                 eprintln!("warning: {warning}");
             }
-            let image = crate::image_pull::pull(&runtime, &image).await?;
+            let image = crate::image_pull::pull(runtime, &image).await?;
             let (id, size) = (short_id(&image.id), mebibytes(image.size_bytes));
             print(format_args!("pulled {} ({id}, {size})\n", image.reference));
         }
-        Image::Remove { names, .. } => return Ok(manage::remove(&runtime, &names.images).await),
-        Image::Prune(args) => return manage::prune(&runtime, &args).await,
-        Image::Pin(names) => return Ok(manage::set_pinned(&runtime, &names.images, true).await),
-        Image::Unpin(names) => return Ok(manage::set_pinned(&runtime, &names.images, false).await),
+        Image::Remove { names, .. } => return Ok(manage::remove(runtime, &names.images).await),
+        Image::Prune(args) => return manage::prune(runtime, &args).await,
+        Image::Pin(names) => return Ok(manage::set_pinned(runtime, &names.images, true).await),
+        Image::Unpin(names) => return Ok(manage::set_pinned(runtime, &names.images, false).await),
     }
     Ok(0)
 }

@@ -3,22 +3,21 @@
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
-use skiff_kubelet::ports::image_store::ImageStore;
-use skiff_kubelet::ports::{Image, RuntimeError};
-use skiff_kubelet::runtime::Containerd;
 use skiff_registry::options::PullProgress;
 use tokio::sync::watch;
+
+use crate::image_store::{ImageStore, Pulled};
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// Without a terminal, each update is a new line.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-pub async fn pull(runtime: &Containerd, image: &str) -> Result<Image, RuntimeError> {
+pub async fn pull(runtime: &dyn ImageStore, image: &str) -> anyhow::Result<Pulled> {
     let terminal = stderr().is_terminal();
     let interval = if terminal { REDRAW_INTERVAL } else { LOG_INTERVAL };
     let mut display = Display { terminal, started: Instant::now(), warned: false, drawn: false };
     let progress = watch::Sender::default();
-    let mut pull = Box::pin(runtime.pull_with_progress(image, &progress));
+    let mut pull = runtime.pull(image, &progress);
     show(&format!("pulling {image} ...\n"));
     loop {
         let finished = tokio::time::timeout(interval, &mut pull).await;
@@ -28,11 +27,8 @@ pub async fn pull(runtime: &Containerd, image: &str) -> Result<Image, RuntimeErr
             if display.drawn {
                 show("\n");
             }
-            if let Err(RuntimeError::RegistryUnreachable { .. }) = result
-                && let Ok(Some(known)) = runtime.load_last_known(image, None).await
-            {
-                show(&format!("warning: {}\n", known.warning()));
-                return Ok(known.image);
+            if let Ok(Pulled { warning: Some(warning), .. }) = &result {
+                show(&format!("warning: {warning}\n"));
             }
             return result;
         }

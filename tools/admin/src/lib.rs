@@ -7,6 +7,7 @@ pub mod cleanup;
 pub mod flags;
 pub mod image;
 mod image_pull;
+pub mod image_store;
 pub mod member;
 pub mod node_dirs;
 pub mod registries;

@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use skiff_proto::model::Pod;
 use skiff_registry::reference::Reference;
+use skiff_registry::stored::StoredImage;
 
 use crate::config::image_gc::Policy;
-use crate::ports::image_store::{DiskSpace, StoredImage};
+use crate::ports::image_store::DiskSpace;
 
 /// Beyond this many references, the oldest time of use is dropped.
 const MAX_LAST_USED: usize = 4096;

@@ -8,12 +8,12 @@ use std::time::SystemTime;
 
 use containerd_client::services::v1 as api;
 use prost_types::FieldMask;
+use skiff_registry::stored::StoredImage;
 use tonic::Status;
 
 use super::super::connection::{already_exists, ignore_not_found};
 use super::{Images, digest_of};
 use crate::ports::RuntimeError;
-use crate::ports::image_store::StoredImage;
 
 /// The label and value that containerd's CRI plugin uses.
 const LABEL_PINNED: &str = "io.cri-containerd.pinned";

@@ -8,15 +8,12 @@ use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use problems::problems;
 use skiff_cli::out::print;
 use skiff_cluster::join::{explain, place};
-use skiff_kubelet::runtime;
-use skiff_kubelet::runtime::handlers::{Handler, KNOWN};
 use skiff_proxy::diagnose::firewall::Port;
 use skiff_proxy::pod_network::{self, firewall};
 use skiff_requirements::Needs;
-
-pub use problems::problems;
 
 /// For a server to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -40,13 +37,20 @@ pub struct Node {
     /// Why it has that address, or why it cannot have it.
     pub ip_source: anyhow::Result<String>,
     pub needs: Needs,
-    pub runtime: Option<runtime::Config>,
+    pub runtimes: Vec<Runtime>,
     pub pod_network: Option<pod_network::Config>,
     pub firewall: firewall::Config,
     /// The ports that must be free, each with its purpose and flag.
     pub listening_ports: Vec<(u16, String)>,
     /// The ports that other hosts connect to.
     pub external_ports: Vec<Port>,
+}
+
+/// A container runtime that the node is configured with.
+pub struct Runtime {
+    pub name: String,
+    pub is_default: bool,
+    pub installed: anyhow::Result<()>,
 }
 
 pub enum Finding {
@@ -79,10 +83,8 @@ pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
     findings.extend([forwarding(), disk(&request.data_dir)]);
     match &request.node {
         Ok(node) => {
-            if let Some(runtime) =
-                node.runtime.as_ref().filter(|_| nix::unistd::geteuid().is_root())
-            {
-                findings.extend(runtimes(runtime));
+            if nix::unistd::geteuid().is_root() {
+                findings.extend(node.runtimes.iter().map(runtime));
             }
             findings.extend(
                 address(node, &request).into_iter().chain(firewalls(node)).chain(routing(node)),
@@ -239,17 +241,10 @@ fn root() -> Finding {
 }
 
 /// Only the default runtime is required.
-fn runtimes(config: &runtime::Config) -> Vec<Finding> {
-    let (mut handlers, default) = (config.handlers.clone(), &config.default_handler);
-    if let Some((_, program)) = KNOWN.iter().find(|(name, _)| name == default) {
-        handlers.entry(default.clone()).or_insert(Handler::Program(program.into()));
-    }
+fn runtime(Runtime { name, is_default, installed }: &Runtime) -> Finding {
     let fix = "install it, or change --runtime-handler and --default-runtime";
-    let findings = handlers.iter().map(|(name, handler)| {
-        Finding::of(&format!("runtime {name}"), handler.check_installed(), fix)
-            .required_if(name == default)
-    });
-    findings.collect()
+    Finding::of(&format!("runtime {name}"), installed.as_ref().copied(), fix)
+        .required_if(*is_default)
 }
 
 fn forwarding() -> Finding {

@@ -7,20 +7,32 @@ mod removal;
 use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::Context;
+use async_trait::async_trait;
 use skiff_cluster::claims::{self, Claims, WrongDataDir};
 use skiff_cluster::directories::{self, Dirs, Usage};
 use skiff_handover::WaitRules;
-use skiff_kubelet::setup::{self, Setup, host_paths};
 use skiff_proxy::announcer::virtual_ip;
 use skiff_proxy::pod_network::conf;
+
+/// The stopped node's kubelet.
+#[async_trait(?Send)]
+pub trait Kubelet {
+    /// Fails if the containers belong to another data directory.
+    async fn check_data_dir(&self) -> anyhow::Result<()>;
+
+    /// Removes the containers, and the networks, temporary volumes and cgroups of their pods.
+    async fn remove_pods(&self) -> anyhow::Result<()>;
+
+    /// Removes the link and the mounts in the usual kubelet directory.
+    fn remove_host_paths(&self) -> anyhow::Result<()>;
+}
 
 /// What the stopped node used. The rules of a disabled component, if there are any, are another node's.
 pub struct Node {
     pub usage: Usage,
-    pub kubelet: Option<Setup>,
+    pub kubelet: Option<Box<dyn Kubelet>>,
     pub network_policy: bool,
     /// Where it served the cluster's DNS.
     pub dns: Vec<IpAddr>,
@@ -39,7 +51,7 @@ pub async fn run(node: Node, with_data: bool) -> anyhow::Result<i32> {
     };
     let (mut cleaning, pod_uids) = (Cleaning::default(), files::pod_uids(data_dir));
     if let Some(kubelet) = &node.kubelet {
-        setup::check_data_dir(kubelet).await?;
+        kubelet.check_data_dir().await?;
     }
     cleaning.step("listening ports", || {
         skiff_handover::stop_all(run_dir)?;
@@ -49,9 +61,9 @@ pub async fn run(node: Node, with_data: bool) -> anyhow::Result<i32> {
         Ok(())
     });
     if let Some(kubelet) = &node.kubelet {
-        let removed = setup::remove_pods(kubelet, Duration::ZERO).await;
-        cleaning.step("containers, pod networks, temporary volumes, cgroups", || Ok(removed?));
-        cleaning.after_all("kubelet link and mounts", || Ok(host_paths::remove(kubelet)?));
+        let removed = kubelet.remove_pods().await;
+        cleaning.step("containers, pod networks, temporary volumes, cgroups", || removed);
+        cleaning.after_all("kubelet link and mounts", || kubelet.remove_host_paths());
     }
     if usage.proxy {
         cleaning.step("service rules", || Ok(skiff_proxy::cleanup().map(drop)?));

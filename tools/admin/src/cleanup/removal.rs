@@ -4,8 +4,8 @@ use std::path::Path;
 
 use skiff_backup::snapshot::name::Name;
 use skiff_cluster::directories::{STORE_ENTRIES, is_state_entry, name};
-use skiff_kubelet::setup::archives::is_archive;
 use skiff_proto::storage::{STAGING_DIR, TRASH_DIR};
+use skiff_registry::archive::is_archive;
 
 /// What to remove of an entry of the data directory.
 pub enum Removal {

@@ -3,12 +3,10 @@
 use clap::Args;
 use serde_json::json;
 use skiff_cli::out::{print, tell};
-use skiff_kubelet::image::manage::{self, ListedImage, expand_id, short_id};
-use skiff_kubelet::ports::RuntimeError;
-use skiff_kubelet::ports::image_store::ImageStore;
-use skiff_kubelet::runtime::Containerd;
+use skiff_registry::stored::{ListedImage, short_id};
 
 use super::{Format, mebibytes};
+use crate::image_store::ImageStore;
 
 #[derive(Debug, Args)]
 pub struct PruneArgs {
@@ -20,8 +18,8 @@ pub struct PruneArgs {
     dry_run: bool,
 }
 
-pub async fn list(runtime: &Containerd, format: Option<Format>) -> anyhow::Result<()> {
-    let images = manage::list(runtime).await?;
+pub async fn list(runtime: &dyn ImageStore, format: Option<Format>) -> anyhow::Result<()> {
+    let images = runtime.list().await?;
     print_list(images.iter().map(|image| (None, image)).collect(), false, format);
     Ok(())
 }
@@ -54,10 +52,10 @@ pub fn print_list(
 }
 
 /// Returns the exit code. A name that the node does not have is not a failure.
-pub async fn remove(runtime: &Containerd, names: &[String]) -> i32 {
+pub async fn remove(runtime: &dyn ImageStore, names: &[String]) -> i32 {
     let mut code = 0;
     for name in names {
-        match manage::remove(runtime, name).await {
+        match runtime.remove(name).await {
             Ok(false) => tell(format_args!("{name} is not on this node\n")),
             result => code |= report("removed", name, result.map(drop)),
         }
@@ -66,20 +64,19 @@ pub async fn remove(runtime: &Containerd, names: &[String]) -> i32 {
 }
 
 /// Returns the exit code.
-pub async fn set_pinned(runtime: &Containerd, names: &[String], pin: bool) -> i32 {
+pub async fn set_pinned(runtime: &dyn ImageStore, names: &[String], pin: bool) -> i32 {
     let mut code = 0;
     for name in names {
         let action = if pin { "pinned" } else { "unpinned" };
-        let reference = expand_id(runtime, name).await;
-        code |= report(action, name, runtime.set_image_pinned(&reference, pin).await);
+        code |= report(action, name, runtime.set_pinned(name, pin).await);
     }
     code
 }
 
 /// Returns the exit code.
-pub async fn prune(runtime: &Containerd, args: &PruneArgs) -> anyhow::Result<i32> {
-    let before = runtime.image_disk_space().await?.available_bytes;
-    let mut images = runtime.stored_images().await?;
+pub async fn prune(runtime: &dyn ImageStore, args: &PruneArgs) -> anyhow::Result<i32> {
+    let before = runtime.available_bytes().await?;
+    let mut images = runtime.stored().await?;
     images.sort_by(|a, b| a.names.cmp(&b.names));
     let (mut code, mut pinned) = (0, 0);
     for image in images.iter().filter(|image| !image.in_use) {
@@ -89,7 +86,7 @@ pub async fn prune(runtime: &Containerd, args: &PruneArgs) -> anyhow::Result<i32
         } else if args.dry_run {
             print(format_args!("would remove {names}\n"));
         } else {
-            match runtime.remove_unused_image(image).await {
+            match runtime.remove_unused(image).await {
                 Ok(false) => {}
                 result => code |= report("removed", &names, result.map(drop)),
             }
@@ -97,7 +94,7 @@ pub async fn prune(runtime: &Containerd, args: &PruneArgs) -> anyhow::Result<i32
     }
     if !args.dry_run {
         runtime.remove_partial_pulls().await?;
-        let after = runtime.image_disk_space().await?.available_bytes;
+        let after = runtime.available_bytes().await?;
         print(format_args!("freed {}\n", mebibytes(after.saturating_sub(before))));
     }
     if pinned > 0 {
@@ -109,7 +106,7 @@ pub async fn prune(runtime: &Containerd, args: &PruneArgs) -> anyhow::Result<i32
 }
 
 /// Prints the outcome for one image, and returns its exit code.
-fn report(action: &str, name: &str, result: Result<(), RuntimeError>) -> i32 {
+fn report(action: &str, name: &str, result: anyhow::Result<()>) -> i32 {
     match &result {
         Ok(()) => print(format_args!("{action} {name}\n")),
         Err(error) => tell(format_args!("error: {error}\n")),

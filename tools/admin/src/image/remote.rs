@@ -10,8 +10,8 @@ use skiff_cli::connect::{self, explain};
 use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::tell;
 use skiff_client::{Api, ListOptions, RestApi, Target};
-use skiff_kubelet::image::manage::ListedImage;
 use skiff_proto::{Selector, resource};
+use skiff_registry::stored::ListedImage;
 
 use super::{Format, manage};
 
