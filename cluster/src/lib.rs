@@ -28,6 +28,7 @@ pub mod settings;
 pub mod startup;
 pub mod token;
 pub mod virtual_ip;
+pub mod virtual_ip_holder;
 pub mod witness;
 
 pub use skiff_kit::clock;
