@@ -4,6 +4,7 @@ use futures_util::StreamExt;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
 use skiff_proto::Status;
+use skiff_proto::node::volumes::{self, KUBELET_PATH, Relay};
 use skiff_proto::status::with_causes;
 use tokio::sync::oneshot;
 use tonic::body::Body;
@@ -22,7 +23,7 @@ impl Egress {
         query: &str,
         body: Body,
     ) -> Result<Response<Body>, Status> {
-        let request = Request::post(format!("/volumes?{query}")).body(body);
+        let request = Request::post(format!("{KUBELET_PATH}?{query}")).body(body);
         let request = request.map_err(|error| Status::bad_request(error.to_string()))?;
         let unreachable = |why: String| backend::<Status>(node)(Status::unavailable(why));
         let response = self.connection(node).await?.oneshot(request).await;
@@ -44,14 +45,14 @@ impl Egress {
         response.body(body).map_err(Status::internal)
     }
 
-    /// Sends the archive of a volume on `source` to `target`, until the response is dropped.
+    /// Sends the archive of a volume on another node to `target`, until the response is dropped.
     pub async fn relay_volume(
         &self,
-        (source, volume): (&str, &str),
+        Relay { source_node, volume, query }: Relay<'_>,
         target: &str,
-        query: &str,
     ) -> Result<Response<Body>, Status> {
-        let archive = self.node_volumes(source, &format!("read={volume}"), Body::empty()).await?;
+        let read = volumes::Request::Read { volume }.to_string();
+        let archive = self.node_volumes(source_node, &read, Body::empty()).await?;
         let (client, disconnected) = oneshot::channel::<()>();
         let frames = BodyStream::new(archive.into_body()).take_until(disconnected);
         let response = self.node_volumes(target, query, Body::new(StreamBody::new(frames))).await?;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response};
 use serde_json::{Value, json};
 use skiff_client::{AttachOptions, ExecOptions, Result, Target};
+use skiff_proto::node::volumes::Relay;
 use skiff_proto::resource::PODS;
 use skiff_proto::{FieldSelector, Status};
 use tonic::body::Body;
@@ -99,15 +100,13 @@ impl Caller {
     ) -> Result<Response<Body>> {
         self.authorize("create", target, &FieldSelector::default()).await?;
         let egress = &self.registry.egress;
-        let Some(relayed) = query.strip_prefix("from=") else {
+        let relay = Relay::parse(query).map_err(|error| Status::bad_request(error.to_string()))?;
+        let Some(relay) = relay else {
             return egress.node_volumes(&target.name, query, body).await;
         };
-        let parts = relayed.split_once('&').and_then(|(from, q)| Some((from.split_once('/')?, q)));
-        let ((node, volume), query) =
-            parts.ok_or_else(|| Status::bad_request("expected from=NODE/PV&QUERY"))?;
-        let source = Target { name: node.to_owned(), ..target.clone() };
+        let source = Target { name: relay.source_node.to_owned(), ..target.clone() };
         self.authorize("create", &source, &FieldSelector::default()).await?;
-        egress.relay_volume((node, volume), &target.name, query).await
+        egress.relay_volume(relay, &target.name).await
     }
 
     async fn admit_stream(

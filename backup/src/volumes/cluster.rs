@@ -1,5 +1,6 @@
-//! Blocking calls to the API server, and through `nodes/NAME/volumes` to kubelets (`kubelet/src/server/volumes.rs`).
+//! Blocking calls to the API server, and through `nodes/NAME/volumes` to kubelets (`skiff_proto::node::volumes`).
 
+use std::fmt::Display;
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -16,6 +17,7 @@ use skiff_client::rest::{Answer, Rest};
 use skiff_client::{Api, ListOptions, Target};
 use skiff_proto::json::Model;
 use skiff_proto::model::Pod;
+use skiff_proto::node::volumes::{Features, HoldReply, ReflinkReply, Request, Verb, api_path};
 use skiff_proto::{Resource, Status, resource};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -29,13 +31,7 @@ const DEFAULT_API_PORT: u16 = 6443;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Erasing a large volume takes long, and so may the grace period of a pod.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The error of a kubelet of release 7d97b04 for a query that it does not know.
-const UNKNOWN_PARAMETER: &str = "expected one of the parameters read,";
-/// The error of later releases.
-const UNSUPPORTED_MOVE: &str = "does not support the parameter move-";
-const UNSUPPORTED_SCAN: &str = "does not support the parameter scan";
-/// The line with which a kubelet rejects a second hold of a pod.
-const POD_IS_BUSY: &str = "another backup is using the pod: try again when it has finished";
+const FEATURES_TIMEOUT: Duration = Duration::from_secs(30);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 8;
@@ -155,51 +151,83 @@ impl Cluster {
         Ok(nodes.into_iter().map(|node| node.metadata.name).collect())
     }
 
-    fn post(&self, node: &str, query: &str) -> Result<Answer, BackupError> {
-        self.post_with(node, query, Bytes::new())
+    fn post(&self, node: &str, query: &dyn Display) -> Result<Answer, BackupError> {
+        self.try_post(node, query, Bytes::new())?.map_err(on_node(node))
     }
 
-    fn post_with(&self, node: &str, query: &str, body: Bytes) -> Result<Answer, BackupError> {
+    /// The outer error is an interrupt.
+    fn try_post(
+        &self,
+        node: &str,
+        query: &dyn Display,
+        body: Bytes,
+    ) -> Result<Result<Answer, Status>, BackupError> {
         let kind = if body.is_empty() { "" } else { "application/octet-stream" };
-        let send =
-            async { self.rest.send("POST", &path(node, query), kind, body).await?.checked().await };
-        self.wait(unless_stalled(send))?.map_err(on_node(node))
+        let path = api_path(node, query);
+        let send = async { self.rest.send("POST", &path, kind, body).await?.checked().await };
+        self.wait(unless_stalled(send))
     }
 
     /// Sends a request, and returns the text of its response.
     pub(super) async fn call(
         &self,
         node: &str,
-        query: &str,
+        request: Request<'_>,
         timeout: Duration,
     ) -> Result<Bytes, BackupError> {
-        let path = path(node, query);
+        let status = match self.exchange(node, request, timeout).await {
+            Ok(response) => return Ok(response),
+            Err(status) => status,
+        };
+        let verb = request.verb();
+        if self.is_unsupported(node, verb, &status).await {
+            let lacks = if verb.is_for_move() { "cannot move volumes" } else { "has no trash" };
+            return Err(BackupError::Node(
+                node.to_owned(),
+                format!("its release {lacks}: upgrade it"),
+            ));
+        }
+        Err(on_node(node)(status))
+    }
+
+    async fn exchange(
+        &self,
+        node: &str,
+        request: Request<'_>,
+        timeout: Duration,
+    ) -> Result<Bytes, Status> {
+        let path = api_path(node, &request);
         let response =
             tokio::time::timeout(timeout, self.rest.ask("POST", &path, "", Bytes::new())).await;
-        let timed_out = |_| Status::unavailable(format!("no response within {timeout:?}"));
-        response.map_err(timed_out).flatten().map_err(|status| match status.to_string() {
-            text if text.contains(UNKNOWN_PARAMETER) || text.contains(UNSUPPORTED_MOVE) => {
-                let lacks =
-                    if query.starts_with("move-") { "cannot move volumes" } else { "has no trash" };
-                BackupError::Node(node.to_owned(), format!("its release {lacks}: upgrade it"))
-            }
-            _ => on_node(node)(status),
-        })
+        response.map_err(|_| Status::unavailable(format!("no response within {timeout:?}")))?
+    }
+
+    /// True if the node has rejected a request with `status` because its release lacks the verb.
+    async fn is_unsupported(&self, node: &str, verb: Verb, status: &Status) -> bool {
+        if status.code != 400 {
+            return false;
+        }
+        let features = match self.exchange(node, Request::Features, FEATURES_TIMEOUT).await {
+            Ok(json) => Features::from_json(&json).ok(),
+            Err(status) => Features::of_release(&status.message),
+        };
+        features.is_some_and(|features| !features.has(verb))
     }
 
     /// Sends a request that changes something. It ignores an interrupt, which would hide the outcome.
-    pub(super) fn request(&self, node: &str, query: &str) -> Result<String, BackupError> {
-        let response = self.finish(self.call(node, query, CHANGE_TIMEOUT))?;
+    pub(super) fn request(&self, node: &str, request: Request<'_>) -> Result<String, BackupError> {
+        let response = self.finish(self.call(node, request, CHANGE_TIMEOUT))?;
         Ok(printable(&String::from_utf8_lossy(&response)))
     }
 
-    pub(super) fn lines(&self, node: &str, query: &str) -> Result<Lines, BackupError> {
+    /// `query` is a `Request` or a `Relay`.
+    pub(super) fn lines(&self, node: &str, query: &dyn Display) -> Result<Lines, BackupError> {
         Ok(Lines { node: node.to_owned(), response: self.post(node, query)?, received: Vec::new() })
     }
 
     /// Sends a request periodically until the result is dropped, and ignores its errors.
-    pub(super) fn repeat(&self, node: &str, query: &str) -> AbortOnDropHandle<()> {
-        let (rest, path) = (self.rest.clone(), path(node, query));
+    pub(super) fn repeat(&self, node: &str, request: Request<'_>) -> AbortOnDropHandle<()> {
+        let (rest, path) = (self.rest.clone(), api_path(node, &request));
         AbortOnDropHandle::new(self.runtime.spawn(async move {
             loop {
                 tokio::time::sleep(REPEAT_INTERVAL).await;
@@ -217,33 +245,29 @@ impl Cluster {
         copy_id: Option<&str>,
         versions: Bytes,
     ) -> Result<Option<Download<'_>>, BackupError> {
-        let copy = copy_id.map(|id| format!("/{id}")).unwrap_or_default();
-        match self.post_with(
-            volume.node(),
-            &format!("scan={}{copy}", volume.volume.metadata.name),
-            versions,
-        ) {
-            Err(BackupError::Node(_, text))
-                if text.contains(UNKNOWN_PARAMETER) || text.contains(UNSUPPORTED_SCAN) =>
-            {
-                Ok(None)
-            }
-            response => {
-                Ok(Some(Download { cluster: self, response: response?, chunk: Bytes::new() }))
-            }
+        let node = volume.node();
+        let request = Request::Scan { volume: &volume.volume.metadata.name, copy_id };
+        match self.try_post(node, &request, versions)? {
+            Ok(response) => Ok(Some(Download { cluster: self, response, chunk: Bytes::new() })),
+            Err(status) if self.wait(self.is_unsupported(node, Verb::Scan, &status))? => Ok(None),
+            Err(status) => Err(on_node(node)(status)),
         }
     }
 
     /// Has the node make a copy that lasts until the result is dropped. `None` if it cannot, for whatever reason.
     pub(super) fn reflink(&self, volume: &Volume, id: &str) -> Option<Lines> {
-        let mut lines = self
-            .lines(volume.node(), &format!("reflink={}/{id}", volume.volume.metadata.name))
-            .ok()?;
-        (self.wait(lines.next()).ok()?.ok()? == "copied").then_some(lines)
+        let request = Request::Reflink { volume: &volume.volume.metadata.name, copy_id: id };
+        let mut lines = self.lines(volume.node(), &request).ok()?;
+        let reply = ReflinkReply::parse(&self.wait(lines.next()).ok()?.ok()?);
+        (reply == ReflinkReply::Copied).then_some(lines)
     }
 
-    pub(super) fn download(&self, node: &str, query: &str) -> Result<Download<'_>, BackupError> {
-        Ok(Download { cluster: self, response: self.post(node, query)?, chunk: Bytes::new() })
+    pub(super) fn download(
+        &self,
+        node: &str,
+        request: Request<'_>,
+    ) -> Result<Download<'_>, BackupError> {
+        Ok(Download { cluster: self, response: self.post(node, &request)?, chunk: Bytes::new() })
     }
 
     /// Replaces the data of a volume. The node changes nothing unless `produce` succeeds. Returns lines for the user.
@@ -255,7 +279,7 @@ impl Cluster {
         let (mut input, mut output) = io::pipe()?;
         let (encoded, response) = std::thread::scope(|scope| {
             let upload =
-                scope.spawn(move || self.send(node, &format!("write={volume}"), &mut input));
+                scope.spawn(move || self.send(node, Request::Write { volume }, &mut input));
             let encoded = skiff_archive::encode(&mut output, produce);
             drop(output);
             (encoded, upload.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
@@ -273,16 +297,21 @@ impl Cluster {
     pub(super) fn upload(
         &self,
         node: &str,
-        query: &str,
+        request: Request<'_>,
         archive: &mut dyn Read,
     ) -> Result<String, BackupError> {
-        Ok(printable(&self.send(node, query, archive)?))
+        Ok(printable(&self.send(node, request, archive)?))
     }
 
-    fn send(&self, node: &str, query: &str, archive: &mut dyn Read) -> Result<String, BackupError> {
+    fn send(
+        &self,
+        node: &str,
+        request: Request<'_>,
+        archive: &mut dyn Read,
+    ) -> Result<String, BackupError> {
         let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS);
         let body = futures_util::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed();
-        let (rest, path) = (self.rest.clone(), path(node, query));
+        let (rest, path) = (self.rest.clone(), api_path(node, &request));
         let upload = self.runtime.spawn(async move { rest.upload_stream(&path, None, body).await });
         while !upload.is_finished() {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
@@ -300,20 +329,17 @@ impl Cluster {
         let (meta, node) = (&pod.metadata, &pod.spec.node_name);
         let (pod, id) =
             (format!("{}/{}", meta.namespace, meta.name), format!("{backup_id}{}", meta.uid));
-        let lines = self.lines(node, &format!("hold={pod}/{id}"))?;
+        let lines = self
+            .lines(node, &Request::Hold { namespace: &meta.namespace, pod: &meta.name, id: &id })?;
         let mut hold = Hold { pod, id, lines, warnings: Vec::new() };
-        self.wait(hold.expect("held"))?.map(|()| hold)
+        self.wait(hold.expect(HoldReply::Held))?.map(|()| hold)
     }
 
     /// Fails if the pod was not held until now, or if its post-hook fails. Returns the hold's warnings.
     pub(super) fn release(&self, mut hold: Hold) -> Result<Vec<String>, BackupError> {
-        self.post(&hold.lines.node, &format!("release={}", hold.id))?;
-        self.wait(hold.expect("released"))?.map(|()| hold.warnings)
+        self.post(&hold.lines.node, &Request::Release { id: &hold.id })?;
+        self.wait(hold.expect(HoldReply::Released))?.map(|()| hold.warnings)
     }
-}
-
-fn path(node: &str, query: &str) -> String {
-    format!("/api/v1/nodes/{node}/volumes?{query}")
 }
 
 fn on_node(node: &str) -> impl Fn(Status) -> BackupError {
@@ -332,15 +358,16 @@ async fn unless_stalled<T>(work: impl Future<Output = Result<T, Status>>) -> Res
 
 impl Hold {
     /// Any other line is a warning or an error.
-    async fn expect(&mut self, expected: &str) -> Result<(), BackupError> {
+    async fn expect(&mut self, expected: HoldReply) -> Result<(), BackupError> {
         loop {
             let line = self.lines.next().await?;
-            match line.strip_prefix("warning: ").filter(|_| self.warnings.len() < MAX_HOLD_WARNINGS)
-            {
-                Some(warning) => self.warnings.push(format!("pod {}: {warning}", self.pod)),
-                None if line == expected => return Ok(()),
-                None if line == POD_IS_BUSY => return Err(BackupError::PodBusy(self.pod.clone())),
-                None => return Err(BackupError::Pod(self.pod.clone(), line)),
+            match HoldReply::parse(&line) {
+                HoldReply::Warning(warning) if self.warnings.len() < MAX_HOLD_WARNINGS => {
+                    self.warnings.push(format!("pod {}: {warning}", self.pod));
+                }
+                HoldReply::Busy => return Err(BackupError::PodBusy(self.pod.clone())),
+                reply if reply == expected => return Ok(()),
+                _ => return Err(BackupError::Pod(self.pod.clone(), line)),
             }
         }
     }

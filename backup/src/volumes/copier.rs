@@ -9,6 +9,7 @@ use skiff_archive::Interruptible;
 use skiff_client::Target as Object;
 use skiff_host::disk::Disks;
 use skiff_proto::model::{PersistentVolume, Pod};
+use skiff_proto::node::volumes;
 use skiff_proto::resource;
 use skiff_proto::storage::FOLDER_MADE;
 
@@ -347,7 +348,10 @@ impl Copier<'_> {
                     "the release of node {} cannot detect changes during the copy, and ignores Velero's hooks: upgrade it",
                     volume.node()
                 ));
-                cluster.download(volume.node(), &format!("read={}", volume.volume.metadata.name))?
+                cluster.download(
+                    volume.node(),
+                    volumes::Request::Read { volume: &volume.volume.metadata.name },
+                )?
             }
         };
         let Some(mut input) = input.unless_empty() else { return Ok(None) };

@@ -7,6 +7,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use skiff_client::{DeleteOptions, Target, WriteOptions};
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim};
+use skiff_proto::node::volumes::{Request, TrashListing};
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use skiff_proto::storage::{self, TrashEntry};
 use skiff_proto::{ObjectKey, Quantity};
@@ -55,10 +56,8 @@ pub fn list(
         nodes = vec![node.to_owned()];
     }
     let list = |node: String| async move {
-        let json = cluster.call(&node, "trash=readable", LIST_TIMEOUT).await?;
-        // A node of an earlier release sends only the entries.
-        let listed = serde_json::from_slice::<(Vec<TrashEntry>, Vec<String>)>(&json)
-            .or_else(|_| serde_json::from_slice(&json).map(|entries| (entries, Vec::new())));
+        let json = cluster.call(&node, Request::ReadableTrash, LIST_TIMEOUT).await?;
+        let listed = TrashListing::from_json(&json);
         let listed = listed.map_err(|error| BackupError::Node(node.clone(), error.to_string()))?;
         Ok((node, listed))
     };
@@ -67,7 +66,7 @@ pub fn list(
         cluster.wait(stream::iter(nodes).map(list).buffered(PARALLEL_NODES).collect::<Vec<_>>())?
     {
         match listed {
-            Ok((node, (entries, unread))) => {
+            Ok((node, TrashListing { entries, errors: unread })) => {
                 found
                     .extend(entries.into_iter().map(|entry| Trashed { node: node.clone(), entry }));
                 errors.extend(unread.into_iter().map(|why| BackupError::Node(node.clone(), why)));
@@ -111,7 +110,7 @@ pub fn claim_key(name: &str, namespace: &str) -> ObjectKey {
 }
 
 pub fn purge(cluster: &Cluster, Trashed { node, entry }: &Trashed) -> Result<(), BackupError> {
-    cluster.request(node, &format!("purge={}", entry.id)).map(drop)
+    cluster.request(node, Request::Purge { entry: &entry.id }).map(drop)
 }
 
 pub struct Undeleted {
@@ -165,10 +164,9 @@ pub fn undelete(
     let copy =
         (plan.node != source.node).then(|| copy(cluster, source, &plan, progress)).transpose()?;
     progress.begin(format!("Moving the data into claim {key}"));
-    let restart = if restart_pods { "/restart" } else { "" };
-    let query =
-        format!("undelete={}/{}{restart}", copy.as_ref().unwrap_or(source).entry.id, plan.volume);
-    let moved = cluster.request(&plan.node, &query);
+    let entry = &copy.as_ref().unwrap_or(source).entry.id;
+    let request = Request::Undelete { entry, volume: &plan.volume, restart: restart_pods };
+    let moved = cluster.request(&plan.node, request);
     // Only one of two copies stays in the trash after a failure, and none after a success.
     let surplus = copy.as_ref().map(|copy| if moved.is_ok() { source } else { copy });
     if let Some(surplus) = surplus
@@ -253,9 +251,9 @@ fn copy(
     progress.begin(format!("Copying {} from {from} to {node}", format_bytes(entry.bytes)));
     let mut line = serde_json::to_vec(entry).map_err(std::io::Error::from)?;
     line.push(b'\n');
-    let archive = cluster.download(from, &format!("export={}", entry.id))?;
-    let query = format!("import={volume}");
-    let id = cluster.upload(node, &query, &mut line.chain(progress.track(archive)))?;
+    let archive = cluster.download(from, Request::Export { entry: &entry.id })?;
+    let request = Request::Import { volume: Some(volume) };
+    let id = cluster.upload(node, request, &mut line.chain(progress.track(archive)))?;
     progress.finish();
     let copy = Trashed { node: node.to_owned(), entry: TrashEntry { id, ..entry.clone() } };
     // The archive of an entry that was erased meanwhile may lack files.

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use skiff_client::event::Recorder;
 use skiff_proto::model::Pod;
+use skiff_proto::node::volumes::HoldReply;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::freezer;
 use super::settings::{Hook, Settings, SettingsError};
 use crate::config::Config;
-use crate::pod::reference::about_pod;
-use crate::pod::reference::pod_cgroup;
+use crate::pod::reference::{about_pod, pod_cgroup};
 use crate::ports::{Phase, Runtime, RuntimeError};
 use crate::probe::ask;
 
@@ -32,7 +32,7 @@ const REMEMBER_THAW: Duration = Duration::from_secs(3600);
 pub enum HoldError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    #[error("another backup is using the pod: try again when it has finished")]
+    #[error("another backup is using the pod")]
     Busy,
     #[error("the hook's container {0:?} is not running")]
     NoContainer(String),
@@ -146,12 +146,12 @@ impl Holds {
 
     /// Prepares the pod, reports `held`, and resumes the pod when the hold is released or the client
     /// is `gone`. `Ok` means that the pod was held until the release. Do not drop the future.
-    /// `report` also gets a line for each warning.
+    /// `report` also gets each warning.
     pub async fn hold(
         &self,
         pod: &Pod,
         id: &str,
-        report: &(dyn Fn(String) + Sync),
+        report: &(dyn Fn(HoldReply) + Sync),
         gone: impl Future<Output = ()>,
     ) -> Result<(), HoldError> {
         let (uid, hold) = (&pod.metadata.uid, Active { id: id.to_owned(), ..Active::default() });
@@ -185,13 +185,13 @@ impl Holds {
     async fn run(
         &self,
         pod: &Pod,
-        report: &(dyn Fn(String) + Sync),
+        report: &(dyn Fn(HoldReply) + Sync),
         ended: impl Future<Output = Result<(), HoldError>>,
     ) -> Result<(), HoldError> {
         let (uid, settings) = (&pod.metadata.uid, Settings::parse(&pod.metadata.annotations)?);
         let unless_optional = |hook: &Option<Hook>, result: Result<(), HoldError>| match result {
             Err(error) if hook.as_ref().is_some_and(|hook| hook.is_optional) => {
-                report(format!("warning: {error}"));
+                report(HoldReply::Warning(error.to_string()));
                 Ok(())
             }
             result => result,
@@ -221,7 +221,7 @@ impl Holds {
             };
             unless_optional(&settings.pre_hook, prepared.await)?;
             let Some(timeout) = settings.freeze else {
-                report("held".into());
+                report(HoldReply::Held);
                 return std::future::pending().await;
             };
             self.set_frozen(uid, true);
@@ -229,7 +229,7 @@ impl Holds {
             if !self.running(uid).await?.is_empty() {
                 freezer::freeze(&cgroup).await.map_err(HoldError::Freeze)?;
             }
-            report("held".into());
+            report(HoldReply::Held);
             tokio::time::sleep(timeout).await;
             Err(HoldError::FreezeTimeout(timeout))
         };

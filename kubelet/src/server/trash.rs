@@ -1,13 +1,4 @@
 //! The requests of `skiff volume`, which are part of `POST /volumes`.
-//!
-//! | Query | Response |
-//! |---|---|
-//! | `trash=` | The entries, as JSON |
-//! | `trash=readable` | A JSON array of two arrays: the entries, and the errors of disks that are left out |
-//! | `purge=ID` | Empty |
-//! | `export=ID` | The entry's archive |
-//! | `import=`, `import=PV` | The ID of a new entry, which is on the disk of that volume. The request has the entry as a line of JSON, and then its archive. |
-//! | `undelete=ID/PV`, `undelete=ID/PV/restart` | The ID of the entry with the volume's former files, if it had any |
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
@@ -19,6 +10,7 @@ use futures_util::future::try_join_all;
 use skiff_host::file;
 use skiff_kit::edge;
 use skiff_proto::model::PersistentVolume;
+use skiff_proto::node::volumes::TrashListing;
 use skiff_volume::directory::mounted_folder;
 use skiff_volume::transfer;
 use skiff_volume::trash::{MAX_ENTRY_BYTES, Trash};
@@ -50,57 +42,53 @@ enum StopError {
 }
 
 impl VolumeEndpoint {
-    pub(super) async fn respond_for_trash(
-        self: Arc<Self>,
-        verb: &str,
-        value: &str,
-        body: Body,
-    ) -> Outcome {
-        let (id, trash) = (value.to_owned(), &self.trash);
-        let text = match (verb, &value.split('/').collect::<Vec<_>>()[..]) {
-            ("trash", ["readable"]) => {
-                let (entries, errors) = on_disk(trash, |trash| Ok(trash.list_readable())).await?;
-                let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
-                serde_json::to_string(&(entries, errors))?
-            }
-            ("trash", _) => {
-                serde_json::to_string(&on_disk(trash, |trash| Ok(trash.list()?)).await?)?
-            }
-            ("purge", _) => {
-                on_disk(trash, move |trash| Ok(trash.purge(&id)?)).await?;
-                tracing::info!(entry = value, "purged a volume from the trash");
-                String::new()
-            }
-            ("export", _) => {
-                return send_archive(on_disk(trash, move |trash| Ok(trash.data(&id)?)).await?);
-            }
-            ("import", _) => {
-                let (sender, upload) = Upload::channel();
-                let volume = match value {
-                    "" => None,
-                    name => Some(self.get_volume(name).await?),
-                };
-                let config = self.config.clone();
-                let imported = on_disk(trash, move |trash| {
-                    let dir = volume.map(|volume| mounted_folder(&volume, &config)).transpose()?;
-                    import(trash, dir.as_deref().map_or(&config.volumes_dir, file::parent), upload)
-                });
-                tokio::join!(imported, forward(body, sender)).0?
-            }
-            ("undelete", [id, volume, restart @ ..]) if matches!(restart, [] | ["restart"]) => {
-                let (volume, restart) =
-                    (self.get_writable_volume(volume).await?, !restart.is_empty());
-                // In a task of its own, so that the pods stay paused if the client disconnects.
-                let undelete = self.clone().undelete((*id).to_owned(), volume, restart);
-                skiff_kit::spawn(undelete).await??.unwrap_or_default()
-            }
-            _ => {
-                return Err(
-                    format!("this node does not support the parameter {verb}={value}").into()
-                );
-            }
+    pub(super) async fn list_trash(&self) -> Outcome {
+        let entries = on_disk(&self.trash, |trash| Ok(trash.list()?)).await?;
+        Ok(page(TEXT, serde_json::to_string(&entries)?))
+    }
+
+    pub(super) async fn list_readable_trash(&self) -> Outcome {
+        let (entries, errors) = on_disk(&self.trash, |trash| Ok(trash.list_readable())).await?;
+        let errors = errors.iter().map(ToString::to_string).collect();
+        Ok(page(TEXT, TrashListing { entries, errors }.to_json()?))
+    }
+
+    pub(super) async fn purge(&self, entry: &str) -> Outcome {
+        let id = entry.to_owned();
+        on_disk(&self.trash, move |trash| Ok(trash.purge(&id)?)).await?;
+        tracing::info!(entry, "purged a volume from the trash");
+        Ok(page(TEXT, ""))
+    }
+
+    pub(super) async fn export(&self, entry: &str) -> Outcome {
+        let id = entry.to_owned();
+        send_archive(on_disk(&self.trash, move |trash| Ok(trash.data(&id)?)).await?)
+    }
+
+    pub(super) async fn import(&self, volume: Option<&str>, body: Body) -> Outcome {
+        let (sender, upload) = Upload::channel();
+        let volume = match volume {
+            Some(name) => Some(self.get_volume(name).await?),
+            None => None,
         };
-        Ok(page(TEXT, text))
+        let config = self.config.clone();
+        let imported = on_disk(&self.trash, move |trash| {
+            let dir = volume.map(|volume| mounted_folder(&volume, &config)).transpose()?;
+            import(trash, dir.as_deref().map_or(&config.volumes_dir, file::parent), upload)
+        });
+        Ok(page(TEXT, tokio::join!(imported, forward(body, sender)).0?))
+    }
+
+    pub(super) async fn start_undelete(
+        self: Arc<Self>,
+        entry: &str,
+        volume: &str,
+        restart: bool,
+    ) -> Outcome {
+        let volume = self.get_writable_volume(volume).await?;
+        // In a task of its own, so that the pods stay paused if the client disconnects.
+        let undelete = self.undelete(entry.to_owned(), volume, restart);
+        Ok(page(TEXT, skiff_kit::spawn(undelete).await??.unwrap_or_default()))
     }
 
     async fn undelete(

@@ -1,17 +1,10 @@
 //! `POST /volumes`, for `skiff backup` and `skiff volume`. Only the API server may call it, after it has authorized
 //! `create` on `nodes/volumes`.
-//!
-//! | Query | Response |
-//! |---|---|
-//! | `read=PV` | The volume's archive, or 204 if it has no directory yet |
-//! | `write=PV` | Lines for the user, once the archive in the request has replaced the volume's data |
-//! | `hold=NAMESPACE/POD/ID` | The line `held`, and later `released`. An error replaces either. Lines that begin with `warning: ` may come before both. |
-//! | `release=ID` | Empty |
-//!
-//! `backups.rs`, `trash.rs` and `moves.rs` have the other queries.
+//! `skiff_proto::node::volumes` defines the protocol.
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,13 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use skiff_archive::{Interruptible, Sink};
 use skiff_client::{Api, Target};
 use skiff_kit::edge;
 use skiff_proto::model::{PersistentVolume, Pod};
+use skiff_proto::node::volumes::{Features, HoldReply, KUBELET_PATH, Request};
 use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
 use skiff_volume::Config;
 use skiff_volume::directory::is_local;
@@ -39,7 +33,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 
 use super::pages::{TEXT, failure, page, with_body};
-use crate::backup::hold::Holds;
+use crate::backup::hold::{HoldError, Holds};
 use crate::host::upload::{Upload, forward_within};
 use crate::ports::{Phase, Runtime};
 use crate::worker::Workers;
@@ -51,8 +45,8 @@ static READS: Semaphore = Semaphore::const_new(4);
 
 pub(super) type Outcome<T = Response<Body>> = Result<T, Box<dyn Error + Send + Sync>>;
 
-pub fn is_request<B>(request: &Request<B>) -> bool {
-    request.method() == Method::POST && request.uri().path() == "/volumes"
+pub fn is_request<B>(request: &http::Request<B>) -> bool {
+    request.method() == Method::POST && request.uri().path() == KUBELET_PATH
 }
 
 /// Serves `POST /volumes`.
@@ -68,25 +62,39 @@ pub struct VolumeEndpoint {
 }
 
 impl VolumeEndpoint {
-    pub async fn respond(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
+    pub async fn respond(self: Arc<Self>, request: http::Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        let response = match head.uri.query().and_then(|query| query.split_once('=')) {
-            Some(("read", name)) => self.read(name).await,
-            Some(("write", name)) => self.write(name, body).await,
-            Some(("scan", path)) => self.scan(path, body).await,
-            Some(("reflink", path)) => self.reflink(path).await,
-            Some(("hold", path)) => self.start_hold(path).await,
-            Some(("release", id)) => {
+        let response = self.serve(head.uri.query().unwrap_or_default(), body).await;
+        response.unwrap_or_else(|error| failure(StatusCode::BAD_REQUEST, error))
+    }
+
+    async fn serve(self: Arc<Self>, query: &str, body: Body) -> Outcome {
+        match Request::parse(query)? {
+            Request::Features => Ok(page(TEXT, Features::current().to_json())),
+            Request::Read { volume } => self.read(volume).await,
+            Request::Write { volume } => self.write(volume, body).await,
+            Request::Scan { volume, copy_id } => self.scan(volume, copy_id, body).await,
+            Request::Reflink { volume, copy_id } => self.reflink(volume, copy_id).await,
+            Request::Hold { namespace, pod, id } => self.start_hold(namespace, pod, id).await,
+            Request::Release { id } => {
                 self.holds.release(id);
                 Ok(page(TEXT, ""))
             }
-            Some((verb, value)) if verb.starts_with("move-") => {
-                self.respond_for_move(verb, value, body).await
+            Request::Trash => self.list_trash().await,
+            Request::ReadableTrash => self.list_readable_trash().await,
+            Request::Purge { entry } => self.purge(entry).await,
+            Request::Export { entry } => self.export(entry).await,
+            Request::Import { volume } => self.import(volume, body).await,
+            Request::Undelete { entry, volume, restart } => {
+                self.start_undelete(entry, volume, restart).await
             }
-            Some((verb, value)) => self.respond_for_trash(verb, value, body).await,
-            None => Err("expected a parameter, such as read=PV".into()),
-        };
-        response.unwrap_or_else(|error| failure(StatusCode::BAD_REQUEST, error))
+            Request::MoveSize { volume } => self.move_size(volume).await,
+            Request::MoveCheck { volume, bytes } => self.check_move(volume, bytes).await,
+            Request::MoveOut { volume, id, restart } => Ok(self.move_out(volume, id, restart)),
+            Request::MoveRenew { volume, id } => Ok(self.renew_move(volume, id)),
+            Request::MoveIn { volume, id } => self.receive(volume, id, body).await,
+            Request::MoveEnd { volume, id } => self.end_move(volume, id).await,
+        }
     }
 
     pub(super) async fn get_volume(&self, name: &str) -> Outcome<PersistentVolume> {
@@ -129,18 +137,16 @@ impl VolumeEndpoint {
         Ok(page(TEXT, lines.join("\n")))
     }
 
-    async fn start_hold(self: Arc<Self>, path: &str) -> Outcome {
-        let [namespace, name, id] = path.split('/').collect::<Vec<_>>()[..] else {
-            return Err("expected hold=NAMESPACE/POD/ID".into());
-        };
+    async fn start_hold(self: Arc<Self>, namespace: &str, name: &str, id: &str) -> Outcome {
         let (id, pod) = (id.to_owned(), self.api.get(&Target::one(&PODS, namespace, name)).await?);
         let pod: Pod = pod.parse()?;
         let (sender, response) = stream(TEXT);
         skiff_kit::spawn(async move {
-            let send = |line: String| drop(sender.try_send(format!("{line}\n").into()));
+            let send = |reply: HoldReply| drop(sender.try_send(line(reply)));
             match self.holds.hold(&pod, &id, &send, sender.closed()).await {
-                Ok(()) => send("released".into()),
-                Err(error) => send(error.to_string()),
+                Ok(()) => send(HoldReply::Released),
+                Err(HoldError::Busy) => send(HoldReply::Busy),
+                Err(error) => send(HoldReply::Error(error.to_string())),
             }
         });
         Ok(response)
@@ -177,6 +183,10 @@ fn write_response(
     };
     skiff_kit::spawn(edge::blocking("kubelet-backup", name, pack));
     Ok(response)
+}
+
+pub(super) fn line(reply: impl Display) -> Bytes {
+    format!("{reply}\n").into()
 }
 
 /// The sender closes when the client disconnects.

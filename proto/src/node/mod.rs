@@ -1,3 +1,4 @@
 //! What nodes exchange with the tools and the other components.
 
 pub mod conditions;
+pub mod volumes;

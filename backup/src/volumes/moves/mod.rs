@@ -12,6 +12,7 @@ use serde_json::Value;
 use skiff_client::{Patch, Target, WriteOptions};
 use skiff_proto::ObjectKey;
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, Pod};
+use skiff_proto::node::volumes::{MoveInReply, MoveOutReply, Relay, Request as NodeRequest};
 use skiff_proto::resource::{
     NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, STATEFUL_SETS,
     STORAGE_CLASSES,
@@ -38,8 +39,8 @@ impl Move<'_> {
         node_of(self.volume)
     }
 
-    fn query(&self, verb: &str) -> String {
-        format!("{verb}={}/{}", self.volume.metadata.name, self.id)
+    fn volume_name(&self) -> &str {
+        &self.volume.metadata.name
     }
 }
 
@@ -64,23 +65,25 @@ pub fn move_claims(
     }
     let mut total_bytes = 0_u64;
     for one in &mut moves {
-        let call = |node, query: String| {
-            let called = cluster.wait(cluster.call(node, &query, CHANGE_TIMEOUT));
+        let call = |node, request| {
+            let called = cluster.wait(cluster.call(node, request, CHANGE_TIMEOUT));
             called.flatten().map_err(about(one.claim))
         };
-        let name = &one.volume.metadata.name;
-        let size = call(node_of(one.volume), format!("move-size={name}"))?;
+        let volume = &one.volume.metadata.name;
+        let size = call(node_of(one.volume), NodeRequest::MoveSize { volume })?;
         one.bytes = String::from_utf8_lossy(&size).parse().map_err(io::Error::other)?;
         total_bytes = total_bytes.saturating_add(one.bytes);
-        call(request.node, format!("move-check={name}/{total_bytes}"))?;
+        call(request.node, NodeRequest::MoveCheck { volume, bytes: total_bytes })?;
     }
 
     let mut committed = 0;
     let result = copy_and_commit(cluster, request, &moves, progress, &mut committed);
     progress.begin("Waiting for the nodes to clean up".to_owned());
     let ends = moves.iter().flat_map(|one| [one.source(), request.node].map(|node| (one, node)));
-    let ends =
-        ends.map(async |(one, node)| cluster.call(node, &one.query("move-end"), END_TIMEOUT).await);
+    let ends = ends.map(|(one, node)| {
+        let end = NodeRequest::MoveEnd { volume: one.volume_name(), id: &one.id };
+        cluster.call(node, end, END_TIMEOUT)
+    });
     let ended = cluster.finish(join_all(ends));
     for error in ended.into_iter().filter_map(Result::err) {
         progress.warn(&format!("{error}. The node cleans up by itself when it can"));
@@ -99,7 +102,8 @@ fn copy_and_commit(
     let mut holds = Vec::new();
     for one in moves {
         progress.begin(format!("Stopping the use of claim {}", one.claim));
-        let renewals = cluster.repeat(one.source(), &one.query("move-renew"));
+        let renew = NodeRequest::MoveRenew { volume: one.volume_name(), id: &one.id };
+        let renewals = cluster.repeat(one.source(), renew);
         let (response, has_data) = hold(cluster, one, request).map_err(about(one.claim))?;
         holds.push((has_data, response, renewals));
     }
@@ -139,12 +143,13 @@ fn hold(
     one: &Move<'_>,
     request: &Request<'_>,
 ) -> Result<(Lines, bool), BackupError> {
-    let restart = if request.restart_pods { "/restart" } else { "" };
-    let mut response = cluster.lines(one.source(), &(one.query("move-out") + restart))?;
-    match &*cluster.wait(response.next())?? {
-        "held" => Ok((response, true)),
-        "unused" => Ok((response, false)),
-        error => Err(BackupError::Node(one.source().to_owned(), error.to_owned())),
+    let restart = request.restart_pods;
+    let hold = NodeRequest::MoveOut { volume: one.volume_name(), id: &one.id, restart };
+    let mut response = cluster.lines(one.source(), &hold)?;
+    match MoveOutReply::parse(&cluster.wait(response.next())??) {
+        MoveOutReply::Held => Ok((response, true)),
+        MoveOutReply::Unused => Ok((response, false)),
+        MoveOutReply::Error(error) => Err(BackupError::Node(one.source().to_owned(), error)),
     }
 }
 
@@ -158,8 +163,9 @@ fn copy(
 ) -> Result<(), BackupError> {
     let (claim, source, size) = (one.claim, one.source(), format_bytes(one.bytes));
     progress.begin(format!("Copying claim {claim} ({size}) from {source} to {node}"));
-    let query = format!("from={source}/{}&{}", one.volume.metadata.name, one.query("move-in"));
-    let mut response = cluster.lines(node, &query)?;
+    let volume = one.volume_name();
+    let query = &NodeRequest::MoveIn { volume, id: &one.id }.to_string();
+    let mut response = cluster.lines(node, &Relay { source_node: source, volume, query })?;
     loop {
         let line = cluster.wait(async {
             tokio::select! {
@@ -168,14 +174,14 @@ fn copy(
                 line = response.next() => line.map_err(|_| MoveError::Disconnected(node.to_owned())),
             }
         })??;
-        match (&*line, line.parse()) {
-            (_, Ok(bytes)) => progress.set_bytes(bytes),
-            ("verifying", _) => {
+        match MoveInReply::parse(&line) {
+            MoveInReply::Received(bytes) => progress.set_bytes(bytes),
+            MoveInReply::Verifying => {
                 progress.finish();
                 progress.begin(format!("Verifying the copy on {node}"));
             }
-            ("verified", _) => return Ok(()),
-            _ => return Err(BackupError::Node(node.to_owned(), line)),
+            MoveInReply::Verified => return Ok(()),
+            MoveInReply::Error(error) => return Err(BackupError::Node(node.to_owned(), error)),
         }
     }
 }
