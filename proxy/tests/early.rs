@@ -73,7 +73,7 @@ fn trace(lab: &Lab, source: &str, destination: &str) -> TraceOutcome {
         protocol: "TCP".to_owned(),
         ..NodeTraceSpec::default()
     };
-    let mut status = lab.node.within(|| Ok(look(&question, None))).unwrap();
+    let mut status = lab.node.within(|| Ok(look(&(&question).into(), None))).unwrap();
     assert_eq!((status.outcomes.len(), &*status.unknown), (1, &[][..]), "{status:#?}");
     status.outcomes.remove(0)
 }

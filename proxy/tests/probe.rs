@@ -30,7 +30,7 @@ fn probe(lab: &Lab, pod: Option<&Space>, source: &str, to: &str) -> TracedProbe 
         pid: None,
     });
     let before = left(lab);
-    let status = lab.node.within(|| Ok(look(&question, sandbox.as_ref()))).unwrap();
+    let status = lab.node.within(|| Ok(look(&(&question).into(), sandbox.as_ref()))).unwrap();
     assert_eq!(status.unknown, Vec::<String>::new());
     eventually("nothing of the probe is left", || left(lab) == before);
     status.probe.unwrap()
@@ -49,7 +49,7 @@ fn a_node_without_a_route_to_a_service_does_not_reach_it() {
     assert!(lab.node.ask("10.43.0.10:80").is_err());
     let (destination, protocol) = ("10.43.0.10".into(), "TCP".into());
     let question = NodeTraceSpec { destination, port: 80, protocol, ..NodeTraceSpec::default() };
-    let outcomes = lab.node.within(|| Ok(look(&question, None))).unwrap().outcomes;
+    let outcomes = lab.node.within(|| Ok(look(&(&question).into(), None))).unwrap().outcomes;
     assert_eq!((&*outcomes[0].verdict, outcomes[0].route.is_some()), ("untouched", false));
 }
 
@@ -117,7 +117,7 @@ fn the_endpoints_node_tells_what_it_does_with_a_probe_from_another() {
     };
     let before = left(&lab);
     let ask = |space: &Space, question: NodeTraceSpec| {
-        let status = space.within(|| Ok(look(&question, None))).unwrap();
+        let status = space.within(|| Ok(look(&(&question).into(), None))).unwrap();
         assert_eq!(status.unknown, Vec::<String>::new());
         status
     };
@@ -131,7 +131,8 @@ fn the_endpoints_node_tells_what_it_does_with_a_probe_from_another() {
     let services = steps.iter().filter(|step| step.rule == "jump services").count();
     assert_eq!(services, 1, "one packet alone: {steps:#?}");
     eventually("nothing of it is left", || left(&lab) == before);
-    let again =
-        lab.node.within(|| Ok(look(&NodeTraceSpec { listener, ..NodeTraceSpec::default() }, None)));
+    let again = lab.node.within(|| {
+        Ok(look(&(&NodeTraceSpec { listener, ..NodeTraceSpec::default() }).into(), None))
+    });
     assert!(again.unwrap().unknown[0].contains("the probe listener no longer exists"));
 }

@@ -112,7 +112,12 @@ fn a_trace_names_forwarding_that_is_off() {
             protocol: "TCP".to_owned(),
             ..NodeTraceSpec::default()
         };
-        lab.node.within(|| Ok(look(&question, None))).unwrap().outcomes.remove(0).forwarding_off
+        lab.node
+            .within(|| Ok(look(&(&question).into(), None)))
+            .unwrap()
+            .outcomes
+            .remove(0)
+            .forwarding_off
     };
     assert_eq!(forwarding_off("192.0.2.2"), "net.ipv4.ip_forward");
     assert_eq!(forwarding_off("10.42.0.6"), "", "only the bridge is between two pods");

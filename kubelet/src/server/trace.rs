@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skiff_kit::edge;
 use skiff_proto::grpc::node::{NodeTraceRequest, NodeTraceResponse};
-use skiff_proto::model::{NodeTrace, NodeTraceSpec, NodeTraceStatus, Records, TracedContainer};
+use skiff_proto::model::{NodeTrace, NodeTraceStatus, TracedContainer};
+use skiff_proto::node::trace::{NetworkOperation, Operation};
 use tonic::Status;
 
 use super::Service;
@@ -26,7 +27,8 @@ pub struct PodLocation {
 }
 
 /// Answers with whatever can be found out. Blocking.
-pub type Tracer = Arc<dyn Fn(&NodeTraceSpec, Option<PodLocation>) -> NodeTraceStatus + Send + Sync>;
+pub type Tracer =
+    Arc<dyn Fn(&NetworkOperation, Option<PodLocation>) -> NodeTraceStatus + Send + Sync>;
 
 impl Service {
     pub(super) async fn serve_trace(
@@ -38,34 +40,26 @@ impl Service {
         };
         let mut trace: NodeTrace = serde_json::from_slice(&request.json)
             .map_err(|why| bad(format!("invalid trace request: {why}")))?;
-        if let Some(query) = &trace.spec.records
-            && query.subresource != Records::CONNECTIONS
-        {
-            let records =
-                edge::caught("kubelet-stats", "the node", self.usage.records(query)).await;
-            trace.status.records = Some(records.map_err(internal)?.map_err(internal)?);
-            return Ok(NodeTraceResponse {
-                json: serde_json::to_vec(&trace).map_err(internal)?.into(),
-            });
+        match Operation::from(&trace.spec) {
+            Operation::Usage(query) => {
+                let records =
+                    edge::caught("kubelet-stats", "the node", self.usage.records(&query)).await;
+                trace.status.records = Some(records.map_err(internal)?.map_err(internal)?);
+            }
+            Operation::Container { pod_uid, name } => {
+                trace.status.container = Some(self.given(&pod_uid, &name).await?);
+            }
+            Operation::Network(operation) => {
+                let location = match operation.pod_uid() {
+                    Some(uid) => Some(self.location(uid).await?),
+                    None => None,
+                };
+                let traced = tokio::task::spawn_blocking(move || tracer(&operation, location));
+                let traced = edge::caught("kubelet-trace", &self.config.node_name, traced).await;
+                trace.status = traced.map_err(internal)?.map_err(internal)?;
+            }
         }
-        if !trace.spec.container.is_empty() {
-            trace.status.container =
-                Some(self.given(&trace.spec.pod, &trace.spec.container).await?);
-            return Ok(NodeTraceResponse {
-                json: serde_json::to_vec(&trace).map_err(internal)?.into(),
-            });
-        }
-        let location = match trace.spec.pod.is_empty() {
-            true => None,
-            false => Some(self.location(&trace.spec.pod).await?),
-        };
-        let traced = tokio::task::spawn_blocking(move || {
-            trace.status = tracer(&trace.spec, location);
-            trace
-        });
-        let traced = edge::caught("kubelet-trace", &self.config.node_name, traced).await;
-        let traced = traced.map_err(internal)?.map_err(internal)?;
-        let json = serde_json::to_vec(&traced).map_err(internal)?;
+        let json = serde_json::to_vec(&trace).map_err(internal)?;
         Ok(NodeTraceResponse { json: Bytes::from(json) })
     }
 

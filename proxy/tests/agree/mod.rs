@@ -84,7 +84,7 @@ fn agree(mode: Mode, lab: &Lab, family: Words) {
         let cases: Vec<Case> = (0..PACKETS).map(|_| any_case(&mut dice, family)).collect();
         let traced: Vec<NodeTraceStatus> = lab
             .node
-            .within(|| Ok(cases.iter().map(|case| look(&question(case), None)).collect()))
+            .within(|| Ok(cases.iter().map(|case| look(&(&question(case)).into(), None)).collect()))
             .unwrap();
         let expected: Vec<BTreeSet<String>> = cases
             .iter()
@@ -195,7 +195,7 @@ fn set(lab: &Lab, api: &Arc<FakeApi>, dice: &mut Dice, seed: u64, family: Words)
     api.put(&NETWORK_POLICIES, policy("mark/mark", of_step));
     eventually("the kernel has them", || {
         let to_mark = Case { from: String::new(), to: marked.clone(), port: 80 };
-        let traced = lab.node.within(|| Ok(look(&question(&to_mark), None))).unwrap();
+        let traced = lab.node.within(|| Ok(look(&(&question(&to_mark)).into(), None))).unwrap();
         let target = SocketAddr::new(family(PODS_AT[0]).parse().unwrap(), mark_port).to_string();
         let policies = lab.policies_of(if marked.contains(':') { "ip6" } else { "ip" });
         traced.outcomes.first().is_some_and(|outcome| outcome.target == target)

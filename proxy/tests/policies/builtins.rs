@@ -118,7 +118,7 @@ fn check(mode: Mode, family: fn(&str) -> String) {
                 protocol: "TCP".to_owned(),
                 ..NodeTraceSpec::default()
             };
-            let traced = lab.node.within(|| Ok(look(&spec, None))).unwrap();
+            let traced = lab.node.within(|| Ok(look(&(&spec).into(), None))).unwrap();
             let passes = traced.outcomes[0].policy.as_ref().is_none_or(|policy| policy.allowed);
             assert!(passes == expected && traced.unknown.is_empty(), "{spec:?}: {traced:#?}");
         }

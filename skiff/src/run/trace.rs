@@ -9,6 +9,7 @@ use skiff_ingress::Inspector;
 use skiff_kubelet::server::metrics::{IngressPage, ServicesError, ServicesPage};
 use skiff_kubelet::server::trace::Tracer;
 use skiff_proto::model::{NodeTraceStatus, PathReport, Records, TracedTraffic, UnavailableNode};
+use skiff_proto::node::trace::NetworkOperation;
 use skiff_proxy::Counters;
 use skiff_proxy::diagnose::live::{Sandbox, look};
 use skiff_proxy::pod_network::path_check::Checker;
@@ -24,27 +25,25 @@ pub fn tracer(
     lookups: FailedLookups,
 ) -> Tracer {
     let (counters, inspector) = (counters.clone(), inspector.clone());
-    Arc::new(move |question, sandbox| {
-        if let Some(query) = &question.records {
-            let records = connections(&query.namespace, &inspector, gate.as_ref(), &lookups);
-            return NodeTraceStatus { records: Some(records), ..Default::default() };
+    Arc::new(move |operation, location| match operation {
+        NetworkOperation::Connections { namespace } => {
+            let records = connections(namespace, &inspector, gate.as_ref(), &lookups);
+            NodeTraceStatus { records: Some(records), ..Default::default() }
         }
-        if question.check_paths {
-            return check_paths(paths.as_ref(), &question.peers);
+        NetworkOperation::CheckPaths { peers } => check_paths(paths.as_ref(), peers),
+        NetworkOperation::IngressReport => {
+            NodeTraceStatus { ingress_report: inspector.report(), ..Default::default() }
         }
-        if question.ingress_report {
-            return NodeTraceStatus { ingress_report: inspector.report(), ..Default::default() };
+        NetworkOperation::Traffic { service } => traffic(&counters, service),
+        NetworkOperation::Inspect { kernel, ingress } => {
+            let sandbox = location.map(|pod| Sandbox { network: pod.network, pid: pod.pid });
+            let mut status = look(kernel, sandbox.as_ref());
+            if let Some(query) = ingress {
+                let client = query.client.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
+                status.ingress = inspector.ask(&query.url, client);
+            }
+            status
         }
-        if !question.service.is_empty() {
-            return traffic(&counters, &question.service);
-        }
-        let sandbox = sandbox.map(|sandbox| Sandbox { network: sandbox.network, pid: sandbox.pid });
-        let mut status = look(question, sandbox.as_ref());
-        if !question.url.is_empty() {
-            let client = question.source.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-            status.ingress = inspector.ask(&question.url, client);
-        }
-        status
     })
 }
 

@@ -21,8 +21,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 
+use rules::{Listing, Policies, Services};
 use skiff_cni::backend::{VXLAN_LINK, WIREGUARD_LINK};
-use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedProbe, TracedRoute};
+use skiff_proto::model::{NodeTraceStatus, TraceOutcome, TracedProbe, TracedRoute};
+use skiff_proto::node::trace::{KernelQuery, PacketQuery, PodQuery};
 
 use super::cluster_dns;
 use super::firewall::Hook;
@@ -33,7 +35,6 @@ use crate::model::Protocol;
 use crate::model::builtins::DNS_DIRECT_PORT;
 use crate::model::settings::Family;
 use crate::model::tracer::{Node, Packet};
-use rules::{Listing, Policies, Services};
 
 /// Endpoints of a service that are followed further; of the others only their chance is told.
 const FOLLOWED_OUTCOMES: usize = 32;
@@ -54,15 +55,27 @@ pub struct Sandbox {
 }
 
 /// Answers a question with whatever can be found out.
-pub fn look(question: &NodeTraceSpec, sandbox: Option<&Sandbox>) -> NodeTraceStatus {
-    let mut status = NodeTraceStatus::default();
-    if question.listen || question.listener != 0 {
-        if let Err(why) = hear(question, &mut status) {
-            status.unknown.push(format!("cannot trace the kernel's rules: {why}"));
+pub fn look(query: &KernelQuery, sandbox: Option<&Sandbox>) -> NodeTraceStatus {
+    let traced = match query {
+        KernelQuery::Follow { packet, pod } => {
+            return inspect(packet.as_ref(), pod.as_ref(), sandbox);
         }
-        return status;
-    }
-    if !question.destination.is_empty() {
+        KernelQuery::Listen { protocol, is_ipv6 } => listen(protocol, *is_ipv6),
+        KernelQuery::EndListener(listener) => end_listener(*listener),
+    };
+    traced.unwrap_or_else(|why| NodeTraceStatus {
+        unknown: vec![format!("cannot trace the kernel's rules: {why}")],
+        ..NodeTraceStatus::default()
+    })
+}
+
+fn inspect(
+    packet: Option<&PacketQuery>,
+    pod: Option<&PodQuery>,
+    sandbox: Option<&Sandbox>,
+) -> NodeTraceStatus {
+    let mut status = NodeTraceStatus::default();
+    if let Some(question) = packet {
         match packets(question) {
             Ok((packets, node)) => {
                 for family in [Family::Ipv4, Family::Ipv6] {
@@ -80,8 +93,8 @@ pub fn look(question: &NodeTraceSpec, sandbox: Option<&Sandbox>) -> NodeTraceSta
             Err(why) => status.unknown.push(why),
         }
     }
-    if let Some(sandbox) = sandbox {
-        let mut pod = pod::look(sandbox, question, &mut status.unknown);
+    if let Some((sandbox, query)) = sandbox.zip(pod) {
+        let mut pod = pod::look(sandbox, query, &mut status.unknown);
         if let Some(path) = &sandbox.network {
             match link::of_pod(path) {
                 Ok((link, bridge)) => (pod.link, pod.bridge) = (link, bridge),
@@ -93,23 +106,22 @@ pub fn look(question: &NodeTraceSpec, sandbox: Option<&Sandbox>) -> NodeTraceSta
     status
 }
 
-/// Of the probe that another node sends.
-fn hear(question: &NodeTraceSpec, status: &mut NodeTraceStatus) -> std::io::Result<()> {
-    if question.listener != 0 {
-        let steps = probe::there::heard(question.listener)?;
-        status.probe = Some(TracedProbe { steps, ..TracedProbe::default() });
-        return Ok(());
-    }
-    let protocol = Protocol::read(&question.protocol).unwrap_or(Protocol::Tcp);
-    let is_ipv6 = question.destination.contains(':');
+fn listen(protocol: &str, is_ipv6: bool) -> std::io::Result<NodeTraceStatus> {
+    let protocol = Protocol::read(protocol).unwrap_or(Protocol::Tcp);
     let family = if is_ipv6 { Family::Ipv6 } else { Family::Ipv4 };
-    status.listener = probe::there::listen(protocol, family)?;
-    Ok(())
+    let listener = probe::there::listen(protocol, family)?;
+    Ok(NodeTraceStatus { listener, ..NodeTraceStatus::default() })
+}
+
+fn end_listener(listener: u32) -> std::io::Result<NodeTraceStatus> {
+    let steps = probe::there::heard(listener)?;
+    let probe = Some(TracedProbe { steps, ..TracedProbe::default() });
+    Ok(NodeTraceStatus { probe, ..NodeTraceStatus::default() })
 }
 
 /// A real packet, with what the counters of the service's endpoints say before and after.
 fn send(
-    question: &NodeTraceSpec,
+    question: &PacketQuery,
     sandbox: Option<&Sandbox>,
     packet: &Packet,
     node: &Node,
@@ -118,7 +130,7 @@ fn send(
     let sender = match sandbox {
         Some(Sandbox { network: Some(network), .. }) => probe::Sender::Pod(network),
         Some(_) => probe::Sender::Node,
-        None if question.source.is_empty() => probe::Sender::Node,
+        None if question.source.is_none() => probe::Sender::Node,
         None => probe::Sender::Outside,
     };
     let before = connections(&status.outcomes);
@@ -146,7 +158,7 @@ fn family_of(packet: &Packet) -> Family {
 }
 
 /// One for each destination.
-fn packets(question: &NodeTraceSpec) -> Result<(Vec<Packet>, Node), String> {
+fn packets(question: &PacketQuery) -> Result<(Vec<Packet>, Node), String> {
     let address = |text: &str| -> Result<IpAddr, String> {
         text.parse().map_err(|_| format!("{text:?} is not a valid IP address"))
     };
@@ -161,11 +173,11 @@ fn packets(question: &NodeTraceSpec) -> Result<(Vec<Packet>, Node), String> {
             .push(other.parse().map_err(|_| format!("{other:?} is not a valid destination"))?);
     }
     let packet = |destination: SocketAddr| {
-        let source = match question.source.is_empty() {
-            false => address(&question.source)?,
-            true => own_address(destination.ip()).unwrap_or(destination.ip()),
+        let source = match &question.source {
+            Some(source) => address(source)?,
+            None => own_address(destination.ip()).unwrap_or(destination.ip()),
         };
-        let from_node = question.source.is_empty() || node.has(source);
+        let from_node = question.source.is_none() || node.has(source);
         Ok(Packet { source, destination, protocol, from_node, from_ingress: question.from_ingress })
     };
     let packets = destinations.into_iter().map(packet).collect::<Result<_, String>>()?;

@@ -6,7 +6,8 @@ use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::path::Path;
 
-use skiff_proto::model::{NodeTraceSpec, TracedPod};
+use skiff_proto::model::TracedPod;
+use skiff_proto::node::trace::PodQuery;
 
 use super::Sandbox;
 use super::names::{self, Resolver};
@@ -28,7 +29,7 @@ pub fn within<T: Send>(
     skiff_host::netns::within(&File::open(network)?, work)
 }
 
-pub fn look(sandbox: &Sandbox, question: &NodeTraceSpec, unknown: &mut Vec<String>) -> TracedPod {
+pub fn look(sandbox: &Sandbox, question: &PodQuery, unknown: &mut Vec<String>) -> TracedPod {
     let (port, name) = (question.port, &question.name);
     let protocol = Protocol::read(&question.protocol).unwrap_or(Protocol::Tcp);
     let mut pod = TracedPod::default();
