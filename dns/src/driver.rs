@@ -186,9 +186,7 @@ impl Follow for Pods {
     fn set(&self, key: &ObjectKey, object: Option<&Object>) -> Result<(), serde_json::Error> {
         let pod = object.map(|object| object.parse::<Pod>()).transpose()?;
         // One on the host's network has no address of its own, one that has ended none any more.
-        let pod = pod.filter(|pod| {
-            !pod.spec.host_network && !matches!(pod.status.phase.as_str(), "Succeeded" | "Failed")
-        });
+        let pod = pod.filter(|pod| !pod.spec.host_network && !pod.status.has_ended());
         let Some(pod) = pod else {
             self.resolver.change().pods.set(key, "", Vec::new(), &[]);
             return Ok(());

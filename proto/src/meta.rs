@@ -108,3 +108,10 @@ pub struct Condition {
 fn is_zero(n: &i64) -> bool {
     *n == 0
 }
+
+impl Condition {
+    /// True for the condition `Ready` with the status `True`.
+    pub fn is_ready(&self) -> bool {
+        self.type_ == "Ready" && self.status == "True"
+    }
+}

@@ -87,7 +87,7 @@ impl Charge {
     }
 
     fn pod(&mut self, pod: Pod, now: SystemTime) {
-        let over = matches!(pod.status.phase.as_str(), "Succeeded" | "Failed");
+        let over = pod.status.has_ended();
         let end = pod.metadata.deletion_timestamp.map(|at: Timestamp| {
             let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
             at.system_time() + Duration::from_secs(u64::try_from(grace).unwrap_or(0).min(1 << 31))

@@ -139,7 +139,7 @@ impl PodInfo {
             template: TEMPLATES.intern(&template.controller, &template),
             node_name: spec.node_name.clone(),
             nominated_node: status.nominated_node_name.clone(),
-            finished: matches!(status.phase.as_str(), "Succeeded" | "Failed"),
+            finished: status.has_ended(),
             terminating: meta.deletion_timestamp.is_some(),
             gated: !spec.scheduling_gates.is_empty(),
             priority: spec.priority.unwrap_or(0),

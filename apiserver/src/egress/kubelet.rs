@@ -270,7 +270,7 @@ impl Egress {
         if found.pod.spec.node_name.is_empty() {
             return Err(Status::bad_request(format!("pod {name} does not have a host assigned")));
         }
-        if matches!(found.pod.status.phase.as_str(), "Succeeded" | "Failed") {
+        if found.pod.status.has_ended() {
             return Err(Status::bad_request(format!(
                 "cannot exec into a container in a completed pod; current phase is {}",
                 found.pod.status.phase

@@ -199,7 +199,7 @@ pub fn held(volumes: &[Volume], pods: &[Pod]) -> BTreeSet<usize> {
 
 fn wants_hold(pod: &Pod) -> bool {
     !pod.spec.node_name.is_empty()
-        && !matches!(&*pod.status.phase, "Succeeded" | "Failed")
+        && !pod.status.has_ended()
         && pod
             .metadata
             .annotations

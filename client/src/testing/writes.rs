@@ -1,10 +1,11 @@
 //! What writes mean.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Map, Value, json};
+use skiff_proto::model::is_terminal_phase;
 use skiff_proto::{Object, Resource, Status, Timestamp, resource};
-use std::sync::Arc;
 
 use super::merge;
 use super::objects::{State, key, object, served};
@@ -215,7 +216,7 @@ fn begin_life(resource: &Resource, value: &mut Value) {
 /// Only a pod that a node has, and that is not done, is given time.
 fn grace(target: &Target, pod: &Value, asked: Option<i64>) -> i64 {
     let bound = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
-    let done = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+    let done = pod["status"]["phase"].as_str().is_some_and(is_terminal_phase);
     if target.resource != resource::PODS || !bound || done {
         return 0;
     }

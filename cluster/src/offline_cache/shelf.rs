@@ -284,9 +284,7 @@ impl Collection {
     /// A finished pod does not start after a reboot, and a node may have thousands. Watchers get
     /// them when they list again on their first connection to a server.
     fn keeps(&self, object: &Object) -> bool {
-        let is_finished = |pod: Pod| {
-            matches!(&*pod.status.phase, "Succeeded" | "Failed") && mirrored_uid(&pod).is_none()
-        };
+        let is_finished = |pod: Pod| pod.status.has_ended() && mirrored_uid(&pod).is_none();
         let may_be_finished = self.has_pods
             && (object.contains_text("\"Succeeded\"") || object.contains_text("\"Failed\""));
         !(may_be_finished && object.parse().is_ok_and(is_finished))

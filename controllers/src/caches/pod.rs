@@ -101,7 +101,7 @@ fn readable_parts(object: &Object) -> Result<PodOutline, serde_json::Error> {
 
 fn view_of(outline: PodOutline) -> PodView {
     let PodOutline { metadata, spec, status } = outline;
-    let ready = status.conditions.iter().find(|c| c.type_ == "Ready" && c.status == "True");
+    let ready = status.conditions.iter().find(|condition| condition.is_ready());
     let mut ips: Vec<String> = status.pod_ips.into_iter().map(|ip| ip.ip).collect();
     if ips.is_empty() && !status.pod_ip.is_empty() {
         ips.push(status.pod_ip);

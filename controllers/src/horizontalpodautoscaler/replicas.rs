@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use skiff_proto::Quantity;
-use skiff_proto::model::Pod;
+use skiff_proto::model::{Pod, is_terminal_phase};
 use skiff_proto::quota::peak;
 
 /// A new pod works to start, not for its clients; so long its processor time may not count.
@@ -156,7 +156,7 @@ fn group(asked: &Question<'_>, pods: &[Pod], samples: &Samples) -> Groups {
     for pod in pods {
         let name = pod.metadata.name.clone();
         let phase = pod.status.phase.as_str();
-        let is_over = matches!(phase, "Failed" | "Succeeded");
+        let is_over = is_terminal_phase(phase);
         if pod.metadata.deletion_timestamp.is_some() || is_over {
             groups.ignored.insert(name);
         } else if phase == "Pending" {

@@ -45,8 +45,7 @@ pub fn propose(
 }
 
 fn is_ready(pod: &Pod) -> bool {
-    let conditions = &mut pod.status.conditions.iter();
-    pod.status.phase == "Running" && conditions.any(|c| c.type_ == "Ready" && c.status == "True")
+    pod.status.phase == "Running" && pod.status.is_ready()
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ pub fn plan(observed: &Observed<'_>, group: &Group) -> Vec<Action> {
 }
 
 fn is_live(pod: &Pod) -> bool {
-    let is_active = !matches!(pod.status.phase.as_str(), "Succeeded" | "Failed");
+    let is_active = !pod.status.has_ended();
     is_active && !pod.spec.node_name.is_empty() && pod.metadata.deletion_timestamp.is_none()
 }
 

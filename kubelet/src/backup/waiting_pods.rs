@@ -28,7 +28,7 @@ impl Workloads for WaitingPods {
             if claims.any(|name| name == claim.name)
                 && pod.metadata.controller().is_some()
                 && !object.is_terminating()
-                && !matches!(&*pod.status.phase, "Succeeded" | "Failed")
+                && !pod.status.has_ended()
             {
                 let options = DeleteOptions { uid: pod.metadata.uid.clone(), ..Default::default() };
                 self.api.delete(&Target::of(&PODS, &object), &options).await?;

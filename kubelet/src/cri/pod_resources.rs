@@ -40,7 +40,7 @@ impl PodResources {
         for (_, worker) in self.workers.by_priority() {
             let pod = worker.desired.borrow().pod.clone();
             let (name, namespace) = (pod.metadata.name.clone(), pod.metadata.namespace.clone());
-            if matches!(&*worker.in_api.borrow().status.phase, "Succeeded" | "Failed")
+            if worker.in_api.borrow().status.has_ended()
                 || only.as_ref().is_some_and(|only| {
                     only.name != name
                         || only.namespace != namespace

@@ -417,7 +417,7 @@ impl Driver {
         let mut lacks_dns = problems.borrow().contains_key(DNS_UNAVAILABLE);
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
-            let ready = |c: &skiff_proto::Condition| c.type_ == "Ready" && c.status == "True";
+            let ready = skiff_proto::Condition::is_ready;
             if self.written.conditions.iter().any(ready) {
                 not_ready_since = None;
             } else {

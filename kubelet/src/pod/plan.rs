@@ -145,7 +145,7 @@ pub fn is_sidecar(container: &Container) -> bool {
 
 /// Whether a pod's own status says that it will never run again.
 pub fn is_terminal(pod: &Pod) -> bool {
-    matches!(pod.status.phase.as_str(), "Succeeded" | "Failed")
+    pod.status.has_ended()
 }
 
 /// When `activeDeadlineSeconds` is over.

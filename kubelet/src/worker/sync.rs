@@ -113,7 +113,7 @@ impl Worker {
     }
 
     fn is_finished(&self) -> bool {
-        matches!(self.status.last().phase.as_str(), "Succeeded" | "Failed")
+        self.status.last().has_ended()
     }
 
     /// True if the pod starts no more containers.
@@ -378,7 +378,7 @@ impl Worker {
         });
         state.metrics.update(pod, &previous, &status, self.volumes.mounted().len());
         // Before the write, because a replacement pod may arrive right after it.
-        if matches!(status.phase.as_str(), "Succeeded" | "Failed") {
+        if status.has_ended() {
             self.allocation.release();
         }
         self.status.write(status);

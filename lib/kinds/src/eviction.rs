@@ -129,7 +129,7 @@ pub fn decode_delete_options(json: &[u8]) -> Result<Value, Status> {
 pub fn verdict(object: &Object, budgets: &[PodDisruptionBudget]) -> Result<Verdict, Status> {
     let pod: Pod = object.parse().map_err(Status::internal)?;
     let status = &pod.status;
-    if matches!(&*status.phase, "Succeeded" | "Failed") || object.is_terminating() {
+    if status.has_ended() || object.is_terminating() {
         return Ok(Verdict::Free { while_unchanged: false });
     }
     if status.phase == "Pending" {
@@ -147,7 +147,7 @@ pub fn verdict(object: &Object, budgets: &[PodDisruptionBudget]) -> Result<Verdi
         let why = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
         return Err(Status::new(reason::INTERNAL_ERROR, why));
     }
-    let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
+    let is_ready = status.is_ready();
     let healthy = budget.status.current_healthy >= budget.status.desired_healthy
         && budget.status.desired_healthy > 0;
     let always = budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow";

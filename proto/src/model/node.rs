@@ -73,7 +73,7 @@ pub const WIREGUARD_PORT: u16 = 51871;
 
 impl Node {
     pub fn is_ready(&self) -> bool {
-        self.status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True")
+        self.status.conditions.iter().any(Condition::is_ready)
     }
 
     /// An administrator vouches that the machine is off: its pods and volumes may go elsewhere at

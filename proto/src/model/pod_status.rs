@@ -75,3 +75,18 @@ model! {
     ContainerUser [linux: LinuxContainerUser] {}
     LinuxContainerUser [uid: i64, gid: i64] { supplemental_groups: Vec<i64> }
 }
+
+/// True if a pod in this phase has ended, so that none of its containers will run again.
+pub fn is_terminal_phase(phase: &str) -> bool {
+    matches!(phase, "Succeeded" | "Failed")
+}
+
+impl PodStatus {
+    pub fn has_ended(&self) -> bool {
+        is_terminal_phase(&self.phase)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.conditions.iter().any(Condition::is_ready)
+    }
+}

@@ -65,7 +65,7 @@ pub struct NamedPort {
 impl Pod {
     /// None: it has no address of its own, or none any more.
     pub fn read(pod: &model::Pod) -> Option<Pod> {
-        if pod.spec.host_network || matches!(&*pod.status.phase, "Succeeded" | "Failed") {
+        if pod.spec.host_network || pod.status.has_ended() {
             return None;
         }
         let sidecars = pod.spec.init_containers.iter().filter(|c| c.restart_policy == "Always");

@@ -173,9 +173,7 @@ fn row(server: &Server) -> Vec<String> {
 
 /// `silent` names the nodes whose status predates a restore.
 fn of_nodes(nodes: &[Node], silent: &[String]) -> String {
-    let is_ready = |node: &Node| {
-        node.status.conditions.iter().any(|known| known.type_ == "Ready" && known.status == "True")
-    };
+    let is_ready = |node: &Node| node.is_ready();
     let describe = |node: &Node| match (&node.metadata.name, is_ready(node)) {
         (name, false) => Some(name.clone()),
         (name, true) => silent

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::fields::text;
+use crate::fields::{has_ended, text};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Allowed {
@@ -75,7 +75,7 @@ pub fn daemon_set(pod: &Value) -> Option<&str> {
 }
 
 fn word(pod: &Value, allowed: Allowed) -> Word {
-    let ended = matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed");
+    let ended = has_ended(pod);
     let owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     let owner = owners.clone().find(|owner| owner["controller"] == true);
     if daemon_set(pod).is_some() && !ended {

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use skiff_proto::model::is_terminal_phase;
 use skiff_proto::{LabelSelector, Quantity, Timestamp};
 
 /// The annotation in which `apply` keeps the manifest, for the next time.
@@ -73,7 +74,7 @@ pub fn is_terminating(object: &Value) -> bool {
 
 /// True for a pod whose containers will not run again.
 pub fn has_ended(pod: &Value) -> bool {
-    matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed")
+    is_terminal_phase(text(pod, &["status", "phase"]))
 }
 
 /// The condition of this type, if it has this status.

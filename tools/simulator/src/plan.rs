@@ -18,7 +18,7 @@ pub enum State {
 
 pub fn plan(pod: &Pod) -> Option<Action> {
     let Pod { metadata, spec, status } = pod;
-    let has_ended = matches!(&*status.phase, "Succeeded" | "Failed");
+    let has_ended = status.has_ended();
     if metadata.deletion_timestamp.is_some() {
         // The owner of a finalizer, such as the Job controller, may wait for the final phase.
         if !has_ended && !metadata.finalizers.is_empty() {

@@ -124,7 +124,7 @@ pub fn volume_to_move<'a>(
     }
     let is_user = |pod: &&Pod| {
         pod.metadata.deletion_timestamp.is_none()
-            && !matches!(&*pod.status.phase, "Succeeded" | "Failed")
+            && !pod.status.has_ended()
             && claims_of(pod).any(|used| used == *key)
     };
     for pod in now.pods.iter().filter(is_user) {

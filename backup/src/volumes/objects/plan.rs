@@ -5,7 +5,7 @@ use std::fmt;
 use serde_json::Value;
 use skiff_client::{ResourceInfo, Target};
 use skiff_proto::Resource;
-use skiff_proto::model::PersistentVolume;
+use skiff_proto::model::{PersistentVolume, is_terminal_phase};
 use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS};
 use skiff_proto::storage::SELECTED_NODE;
 
@@ -142,7 +142,7 @@ impl Saved {
         let is_final =
             |c: &Value| c["status"] == "True" && matches!(text(c, "/type"), "Complete" | "Failed");
         match &*self.resource.group_resource() {
-            "pods" => matches!(text(&self.object, "/status/phase"), "Succeeded" | "Failed"),
+            "pods" => is_terminal_phase(text(&self.object, "/status/phase")),
             "jobs.batch" => items(&self.object, "/status/conditions").iter().any(is_final),
             _ => false,
         }

@@ -267,7 +267,7 @@ impl NodeView {
 impl PodView {
     fn read(object: &Arc<Object>, planner: &mut Planner) -> Option<Self> {
         let pod: Pod = object.parse().ok()?;
-        let is_finished = matches!(pod.status.phase.as_str(), "Succeeded" | "Failed");
+        let is_finished = pod.status.has_ended();
         if is_finished || pod.spec.priority.unwrap_or(0) < EXPENDABLE_BELOW {
             return None;
         }

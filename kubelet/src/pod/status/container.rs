@@ -81,7 +81,7 @@ pub fn status(input: &Input<'_>, container: &Container) -> ContainerStatus {
 fn final_status<'a>(pod: &'a PodStatus, name: &str) -> Option<&'a ContainerStatus> {
     let all = pod.init_container_statuses.iter().chain(&pod.container_statuses);
     let found = all.chain(&pod.ephemeral_container_statuses).find(|c| c.name == name);
-    found.filter(|c| c.state.terminated.is_some() && matches!(&*pod.phase, "Succeeded" | "Failed"))
+    found.filter(|c| c.state.terminated.is_some() && pod.has_ended())
 }
 
 fn user(state: &ContainerState, max_bytes: usize) -> Option<ContainerUser> {
@@ -183,7 +183,7 @@ fn will_start(input: &Input<'_>, role: Role, container: &Container, exit: &Exit)
     let ending = input.pod.metadata.deletion_timestamp.is_some()
         || input.failed.is_some()
         || input.terminated
-        || matches!(input.previous.phase.as_str(), "Succeeded" | "Failed");
+        || input.previous.has_ended();
     let initialized = || {
         let mut mains = input.pod.spec.containers.iter();
         let now = |state: &ContainerState| !input.anew().is_after(state);

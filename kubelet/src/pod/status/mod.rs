@@ -85,7 +85,7 @@ pub fn pod_status(input: &Input<'_>) -> PodStatus {
         status.allocated_resources = pod_level.unwrap_or_else(|| peak(spec, |r| &r.requests));
         status.resources = resize::actual_pod_level(input.pod, input.containers);
     }
-    let was_over = matches!(input.previous.phase.as_str(), "Succeeded" | "Failed");
+    let was_over = input.previous.has_ended();
     // Who comes in a failed pod's place must not meet its containers, so it has failed once none runs.
     let runs = input.containers.iter().any(|container| container.phase == Phase::Running);
     let failed = input.failed.filter(|_| was_over || !runs);
@@ -95,7 +95,7 @@ pub fn pod_status(input: &Input<'_>) -> PodStatus {
         None if was_over => input.previous.phase.clone(),
         None => container::phase(input, &status).into(),
     };
-    if !was_over && matches!(status.phase.as_str(), "Succeeded" | "Failed") {
+    if !was_over && status.has_ended() {
         // The container statuses depend on the phase: in a finished pod none waits for a restart.
         return pod_status(&Input { previous: &status, ..*input });
     }

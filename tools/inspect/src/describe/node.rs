@@ -10,7 +10,7 @@ use skiff_proto::Quantity;
 use super::Related;
 use super::containers::quantity;
 use super::page::{Page, date, dress, list, shown, texts};
-use crate::fields::text;
+use crate::fields::{has_ended, text};
 
 const ROLE: &str = "node-role.kubernetes.io/";
 /// What every node has, in kubectl's order.
@@ -58,7 +58,7 @@ pub fn describe(page: &mut Page, node: &Value, related: &Related, now: SystemTim
             page.field(0, title, told);
         }
     }
-    let running = |pod: &&Value| !matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed");
+    let running = |pod: &&Value| !has_ended(pod);
     let pods: Vec<&Value> = related.pods.iter().filter(running).collect();
     match related.refused {
         Some(_) => page.field(0, "Pods", "not authorized"),

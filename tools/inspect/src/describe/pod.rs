@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use skiff_kinds::columns::since;
+use skiff_proto::model::is_terminal_phase;
 use skiff_proto::{LabelSelector, Model};
 
 use super::containers::{containers, resources};
@@ -34,7 +35,7 @@ pub fn describe(page: &mut Page, pod: &Value, now: SystemTime) {
     dress(page, pod);
     let phase = text(status, &["phase"]);
     match text(pod, &["metadata", "deletionTimestamp"]) {
-        end if !end.is_empty() && !matches!(phase, "Failed" | "Succeeded") => {
+        end if !end.is_empty() && !is_terminal_phase(phase) => {
             page.field(0, "Status", format!("Terminating (lasts {})", since(end, now)));
             let grace = number(&pod["metadata"]["deletionGracePeriodSeconds"]);
             page.field(0, "Termination Grace Period", format!("{grace}s"));

@@ -54,7 +54,7 @@ fn why_not_ready(pod: &Pod, events: &[Event]) -> Option<NotReady> {
     if pod.metadata.deletion_timestamp.is_some() {
         return Some(NotReady::new("is being deleted", "are being deleted", ""));
     }
-    if matches!(&*status.phase, "Succeeded" | "Failed") {
+    if status.has_ended() {
         return Some(NotReady::new("has terminated", "have terminated", status.reason.clone()));
     }
     if let Some(scheduled) = condition("PodScheduled").filter(|c| c.status == "False") {

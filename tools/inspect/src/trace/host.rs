@@ -284,7 +284,7 @@ fn pod_at<'a>(
     if let Some(pod) = pods.iter().find(|pod| has_address(pod, address)) {
         return Some((pod, port, Some(address)));
     }
-    let runs = |pod: &&Pod| !matches!(&*pod.status.phase, "Succeeded" | "Failed");
+    let runs = |pod: &&Pod| !pod.status.has_ended();
     let here = pods.iter().filter(runs).filter(|pod| Some(&*pod.spec.node_name) == node);
     here.into_iter().find_map(|pod| {
         let mut ports = pod.spec.containers.iter().flat_map(|container| &container.ports);

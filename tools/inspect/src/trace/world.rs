@@ -79,7 +79,7 @@ impl Backend {
 }
 
 pub fn is_ready(node: &Node) -> bool {
-    node.status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True")
+    node.is_ready()
 }
 
 pub fn is_tcp(port: &ServicePort) -> bool {
@@ -88,7 +88,7 @@ pub fn is_tcp(port: &ServicePort) -> bool {
 
 /// Whether it runs with this address in a network of its own.
 pub fn has_address(pod: &Pod, address: &str) -> bool {
-    let has_ended = matches!(&*pod.status.phase, "Succeeded" | "Failed");
+    let has_ended = pod.status.has_ended();
     !has_ended && !pod.spec.host_network && pod.status.pod_ips.iter().any(|own| own.ip == address)
 }
 

@@ -47,7 +47,7 @@ pub fn recorded(cluster: &Cluster) -> Option<ReadyPods> {
 }
 
 fn is_ready(pod: &Pod) -> bool {
-    pod.status.conditions.iter().any(|found| found.type_ == "Ready" && found.status == "True")
+    pod.status.is_ready()
 }
 
 fn container_id(pod: &Pod) -> &str {

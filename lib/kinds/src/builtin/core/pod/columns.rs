@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use serde_json::Value;
+use skiff_proto::model::is_terminal_phase;
 
 use crate::columns::{Column, Columns, age, count, has_condition, items, name, or, since};
 use crate::validation::text;
@@ -39,7 +40,7 @@ pub(crate) static COLUMNS: Columns = Columns {
 /// `Running`, `CrashLoopBackOff`, `Init:0/2`, `Terminating`, ...
 pub(crate) fn status(pod: &Value) -> String {
     let (status, phase) = (&pod["status"], text(&pod["status"], "phase"));
-    let over = matches!(phase, "Succeeded" | "Failed");
+    let over = is_terminal_phase(phase);
     match (text(&pod["metadata"], "deletionTimestamp"), text(status, "reason")) {
         ("", _) => Seen::of(pod).reason,
         (_, "NodeLost") => "Unknown".to_owned(),

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use skiff_proto::Model;
-use skiff_proto::model::PodSpec;
+use skiff_proto::model::{PodSpec, is_terminal_phase};
 use skiff_proto::quota::peak;
 
 use self::status::POD_STATUS;
@@ -130,7 +130,7 @@ fn grace_seconds(pod: &Value, asked: Option<i64>) -> Option<i64> {
     let own = || number(&pod["spec"], "terminationGracePeriodSeconds");
     let scheduled = !text(&pod["spec"], "nodeName").is_empty();
     let phase = lookup(pod, "status.phase").and_then(Value::as_str).unwrap_or("");
-    if !scheduled || matches!(phase, "Succeeded" | "Failed") {
+    if !scheduled || is_terminal_phase(phase) {
         return None;
     }
     match asked.or_else(own).unwrap_or(0) {
