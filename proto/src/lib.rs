@@ -35,6 +35,7 @@ mod thread_safe;
 pub mod time_zone;
 pub mod timestamp;
 pub mod trial;
+pub mod value;
 pub mod vertical;
 pub mod wire_object;
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde_json::Value;
 use skiff_proto::Resource;
+use skiff_proto::value::items;
 
 use super::{Rest, read};
 use crate::api::{ResourceInfo, Result};
@@ -28,7 +29,7 @@ pub async fn kinds(rest: &Rest) -> Result<Vec<ResourceInfo>> {
 async fn one_by_one(rest: &Rest, path: &str, told: &Value) -> Vec<ResourceInfo> {
     let versions = match path {
         "/api" => texts(&told["versions"]),
-        _ => items(&told["groups"]).flat_map(versions).collect(),
+        _ => items(&told["groups"]).iter().flat_map(versions).collect(),
     };
     let lists = versions.iter().map(|version| async move {
         // What another server behind this one has is missing while that one is away.
@@ -38,23 +39,19 @@ async fn one_by_one(rest: &Rest, path: &str, told: &Value) -> Vec<ResourceInfo> 
     join_all(lists).await.into_iter().flatten().flatten().collect()
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
 fn texts(list: &Value) -> Vec<String> {
-    items(list).map(text).collect()
+    items(list).iter().map(text).collect()
 }
 
 /// `apps/v1`, the preferred one first.
 fn versions(group: &Value) -> Vec<String> {
     let preferred = text(&group["preferredVersion"]["groupVersion"]);
     let mut versions: Vec<String> =
-        items(&group["versions"]).map(|version| text(&version["groupVersion"])).collect();
+        items(&group["versions"]).iter().map(|version| text(&version["groupVersion"])).collect();
     versions.sort_by_key(|version| *version != preferred);
     versions
 }
@@ -64,7 +61,7 @@ fn aggregated(told: &Value) -> Vec<ResourceInfo> {
     for group in items(&told["items"]) {
         for version in items(&group["versions"]) {
             for kind in items(&version["resources"]) {
-                let subresources = items(&kind["subresources"]);
+                let subresources = items(&kind["subresources"]).iter();
                 kinds.push(ResourceInfo {
                     resource: Resource {
                         group: text(&group["metadata"]["name"]).into(),

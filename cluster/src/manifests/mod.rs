@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use futures_util::future::BoxFuture;
 use inventory::Inventory;
-use plan::{Absences, Failures, ObjectId, Objects, text};
+use plan::{Absences, Failures, ObjectId, Objects};
 use prune::Pruner;
 use serde_json::{Value, json};
 use skiff_client::event::Recorder;
@@ -28,6 +28,7 @@ use skiff_kit::backoff::Backoff;
 use skiff_kit::edge;
 use skiff_kit::manifest_dir::{self, Files, ManifestDir, Reporter};
 use skiff_proto::model::PartialObjectMetadata;
+use skiff_proto::value::text_at;
 use skiff_proto::{Object, ObjectReference};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -233,7 +234,7 @@ impl Applier {
                 }
             }
             if let Err(why) = self.apply(file, object, served, &mut desired).await {
-                let (kind, name) = (text(object, "/kind"), text(object, "/metadata/name"));
+                let (kind, name) = (text_at(object, "/kind"), text_at(object, "/metadata/name"));
                 self.errors.push((APPLY_FAILED, format!("{file}: {kind} {name:?}: {why:#}")));
                 failures.files.insert(file.clone());
                 failures.names.insert(name.to_owned());
@@ -250,7 +251,7 @@ impl Applier {
         desired: &mut Objects,
     ) -> anyhow::Result<()> {
         let target = plan::target(object, served).with_context(|| {
-            format!("no such kind in {:?}; is its CRD installed?", text(object, "/apiVersion"))
+            format!("no such kind in {:?}; is its CRD installed?", text_at(object, "/apiVersion"))
         })?;
         ensure!(!target.name.is_empty(), "metadata.name is required");
         let id = ObjectId::of(&target);

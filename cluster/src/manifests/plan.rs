@@ -12,6 +12,7 @@ use skiff_proto::resource::{
     CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
     STATEFUL_SETS,
 };
+use skiff_proto::value::text_at;
 
 pub use crate::manifests::kept::OWNER_PREFIX;
 use crate::manifests::kept::PRUNE;
@@ -76,18 +77,14 @@ impl fmt::Display for ObjectId {
 /// The file that each object comes from.
 pub type Objects = BTreeMap<ObjectId, String>;
 
-pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
 fn group_and_version(object: &Value) -> (&str, &str) {
-    let api_version = text(object, "/apiVersion");
+    let api_version = text_at(object, "/apiVersion");
     api_version.split_once('/').unwrap_or(("", api_version))
 }
 
 /// Objects are applied in ascending order of this, so that they find what they refer to.
 pub fn rank(object: &Value) -> u8 {
-    match text(object, "/kind") {
+    match text_at(object, "/kind") {
         "Namespace" | "CustomResourceDefinition" => 0,
         "ServiceAccount" | "Secret" | "ConfigMap" | "LimitRange" | "ResourceQuota"
         | "PriorityClass" | "RuntimeClass" | "StorageClass" | "IngressClass" => 1,
@@ -106,13 +103,13 @@ pub fn defines(crd: &Value, object: &Value) -> bool {
 pub fn target(object: &Value, served: &[ResourceInfo]) -> Option<Target> {
     let (group, version) = group_and_version(object);
     let info = served.iter().find(|i| i.resource.group == group && object["kind"] == *i.kind)?;
-    let namespace = match text(object, "/metadata/namespace") {
+    let namespace = match text_at(object, "/metadata/namespace") {
         _ if !info.namespaced => "",
         "" => "default",
         namespace => namespace,
     };
     let resource = Resource { version: version.to_owned().into(), ..info.resource.clone() };
-    Some(Target::one(&resource, namespace, text(object, "/metadata/name")))
+    Some(Target::one(&resource, namespace, text_at(object, "/metadata/name")))
 }
 
 /// What went wrong in one pass over the directory.
@@ -164,7 +161,7 @@ impl Absences {
 
 /// True if deleting the object deletes data, whether or not it owns a claim yet.
 pub fn has_data(id: &ObjectId, object: &Value) -> bool {
-    let when_deleted = text(object, "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted");
+    let when_deleted = text_at(object, "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted");
     DATA_RESOURCES.iter().any(|resource| id.is(resource))
         || id.is(&STATEFUL_SETS) && when_deleted == "Delete"
 }

@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use skiff_proto::model::{Container, Pod};
+use skiff_proto::value::items;
 use tonic::Status;
 
 use super::{Cri, api, oci, unique};
@@ -103,7 +104,7 @@ impl Cri {
         let state = state.ok_or(RuntimeError::NotFound { kind: "container", id: request.id })?;
         let (spec, pod) = (self.runtime.oci_spec(&state.id).await?, self.pod(&state.pod.uid));
         let item = container(state, &pod);
-        let mounts: Vec<_> = oci::items(&spec["mounts"]).filter_map(oci::mount).collect();
+        let mounts: Vec<_> = items(&spec["mounts"]).iter().filter_map(oci::mount).collect();
         let config = container_config(state, &item, &mounts, &spec, &pod);
         let reason = state.exit_code.map_or("", |_| state.exit_reason());
         let status = Some(api::ContainerStatus {
@@ -217,7 +218,7 @@ fn container_config(
 ) -> Value {
     let own = containers(pod).find(|container| container.name == state.name);
     let (process, linux) = (&spec["process"], &spec["linux"]);
-    let env = oci::items(&process["env"]).filter_map(|pair| pair.as_str()?.split_once('='));
+    let env = items(&process["env"]).iter().filter_map(|pair| pair.as_str()?.split_once('='));
     let capabilities = own.and_then(|c| c.security_context.as_ref()?.capabilities.as_ref());
     let security = json!({
         "privileged": own.map_or(linux["maskedPaths"].is_null(), is_privileged),

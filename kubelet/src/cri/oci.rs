@@ -1,12 +1,9 @@
 //! The fields of CRI messages that come from an OCI spec.
 
 use serde_json::Value;
+use skiff_proto::value::items;
 
 use super::api::{self, NamespaceMode};
-
-pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
 
 /// Converts a bind mount.
 pub fn mount(mount: &Value) -> Option<api::Mount> {
@@ -22,7 +19,8 @@ pub fn mount(mount: &Value) -> Option<api::Mount> {
 }
 
 pub fn namespaces(spec: &Value, shares_processes: bool) -> api::NamespaceOption {
-    let has = |name: &str| items(&spec["linux"]["namespaces"]).any(|own| own["type"] == name);
+    let has =
+        |name: &str| items(&spec["linux"]["namespaces"]).iter().any(|own| own["type"] == name);
     let mode = |name, own| i32::from(if has(name) { own } else { NamespaceMode::Node });
     let pod = NamespaceMode::Pod;
     api::NamespaceOption {
@@ -48,6 +46,6 @@ pub fn resources(spec: &Value) -> api::LinuxResources {
 pub fn user(spec: &Value) -> api::LinuxUser {
     let user = &spec["process"]["user"];
     let [uid, gid] = ["uid", "gid"].map(|name| user[name].as_i64().unwrap_or(0));
-    let groups = items(&user["additionalGids"]).filter_map(Value::as_i64);
+    let groups = items(&user["additionalGids"]).iter().filter_map(Value::as_i64);
     api::LinuxUser { uid, gid, supplemental_groups: groups.collect() }
 }

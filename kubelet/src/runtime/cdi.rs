@@ -7,6 +7,7 @@ use std::{fs, io};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use skiff_kit::bounded;
+use skiff_proto::value::text;
 
 const SPEC_MAX_BYTES: usize = 4 << 20;
 const HOOKS: [&str; 6] =
@@ -170,10 +171,6 @@ fn device_node(node: &Value, user: &Value) -> Result<Value, CdiError> {
 fn put(list: &mut Value, item: Value, replaces: impl Fn(&Value) -> bool) {
     let old = list.as_array_mut().map(std::mem::take).unwrap_or_default();
     *list = old.into_iter().filter(|old| !replaces(old)).chain([item]).collect();
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skiff_proto::model::is_terminal_phase;
+pub use skiff_proto::value::{items, number};
 use skiff_proto::{LabelSelector, Quantity, Timestamp};
 
 /// The annotation in which `apply` keeps the manifest, for the next time.
@@ -42,14 +43,6 @@ pub fn text<'a>(object: &'a Value, path: &[&str]) -> &'a str {
         .try_fold(object, |value, key| value.get(key))
         .and_then(Value::as_str)
         .unwrap_or_default()
-}
-
-pub fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-pub fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or(0)
 }
 
 pub fn time(value: &Value) -> Option<Timestamp> {

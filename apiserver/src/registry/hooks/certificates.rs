@@ -12,6 +12,7 @@ use skiff_kinds::builtin::certificates::certificate_signing_request::validate_ap
 use skiff_kinds::{FieldError, KindRef, keep_certificate_status};
 use skiff_kit::pki::request::SigningRequest;
 use skiff_kit::pki::signing::Usage;
+use skiff_proto::value::texts;
 use skiff_proto::{API_SERVER_NAME, Status};
 
 use super::{Hooks, now};
@@ -116,10 +117,6 @@ impl Signer {
         object["status"]["certificate"] = STANDARD.encode(pem).into();
         Ok(())
     }
-}
-
-fn texts(list: &Value) -> Vec<&str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
 /// Upstream's rules of each signer. `reserved`: what the API servers are called and where they are.

@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use skiff_client::{Patch, ResourceInfo, Target, WriteOptions};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use skiff_proto::value::text_at;
 use skiff_proto::{ObjectKey, Status};
 
-use self::plan::{Action, ClaimSource, Saved, text};
+use self::plan::{Action, ClaimSource, Saved};
 use super::plan::is_restoring;
 use super::{BackupError, Restore};
 
@@ -162,7 +163,8 @@ impl Restore<'_> {
     }
 
     fn claim_source(&self, step: &Step) -> Result<ClaimSource, BackupError> {
-        let volume: Option<PersistentVolume> = match text(&step.saved.object, "/spec/volumeName") {
+        let volume: Option<PersistentVolume> = match text_at(&step.saved.object, "/spec/volumeName")
+        {
             "" => None,
             name => self.cluster.get(&Target::one(&PERSISTENT_VOLUMES, "", name))?,
         };
@@ -267,7 +269,7 @@ impl Restore<'_> {
                 let Some(info) = served.iter().find(is_its_type) else { continue };
                 let namespace = if info.namespaced { saved.namespace() } else { "" };
                 if let Some(found) =
-                    self.get(&Target::one(&info.resource, namespace, text(owner, "/name")))?
+                    self.get(&Target::one(&info.resource, namespace, text_at(owner, "/name")))?
                 {
                     owners.push(plan::with_uid(owner, &found));
                 }

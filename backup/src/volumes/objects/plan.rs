@@ -8,6 +8,7 @@ use skiff_proto::Resource;
 use skiff_proto::model::{PersistentVolume, is_terminal_phase};
 use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS};
 use skiff_proto::storage::SELECTED_NODE;
+use skiff_proto::value::{items_at, text_at};
 
 use crate::volumes::plan::{Data, Index, is_local};
 
@@ -42,14 +43,6 @@ pub enum ClaimSource {
     Missing(String),
 }
 
-pub fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
-fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
 fn retain(value: &mut Value, pointer: &str, is_kept: impl Fn(&str) -> bool) {
     if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
         fields.retain(|key, _| is_kept(key));
@@ -57,7 +50,7 @@ fn retain(value: &mut Value, pointer: &str, is_kept: impl Fn(&str) -> bool) {
 }
 
 pub fn is_terminating(object: &Value) -> bool {
-    !text(object, "/metadata/deletionTimestamp").is_empty()
+    !text_at(object, "/metadata/deletionTimestamp").is_empty()
 }
 
 /// By any of the names that kubectl accepts.
@@ -87,11 +80,11 @@ impl Saved {
     }
 
     pub fn name(&self) -> &str {
-        text(&self.object, "/metadata/name")
+        text_at(&self.object, "/metadata/name")
     }
 
     pub fn namespace(&self) -> &str {
-        text(&self.object, "/metadata/namespace")
+        text_at(&self.object, "/metadata/namespace")
     }
 
     pub fn is_in(&self, namespace: &str) -> bool {
@@ -103,7 +96,7 @@ impl Saved {
     }
 
     pub fn owners(&self) -> &[Value] {
-        items(&self.object, "/metadata/ownerReferences")
+        items_at(&self.object, "/metadata/ownerReferences")
     }
 
     /// Without what the cluster has assigned to it.
@@ -131,7 +124,7 @@ impl Saved {
             "configmaps" => self.name() == "kube-root-ca.crt",
             "endpoints" => all.iter().any(selects_pods),
             "endpointslices.discovery.k8s.io" => {
-                text(object, "/metadata/labels/endpointslice.kubernetes.io~1managed-by")
+                text_at(object, "/metadata/labels/endpointslice.kubernetes.io~1managed-by")
                     .ends_with("-controller.k8s.io")
             }
             _ => false,
@@ -139,11 +132,12 @@ impl Saved {
     }
 
     fn has_finished(&self) -> bool {
-        let is_final =
-            |c: &Value| c["status"] == "True" && matches!(text(c, "/type"), "Complete" | "Failed");
+        let is_final = |c: &Value| {
+            c["status"] == "True" && matches!(text_at(c, "/type"), "Complete" | "Failed")
+        };
         match &*self.resource.group_resource() {
-            "pods" => is_terminal_phase(text(&self.object, "/status/phase")),
-            "jobs.batch" => items(&self.object, "/status/conditions").iter().any(is_final),
+            "pods" => is_terminal_phase(text_at(&self.object, "/status/phase")),
+            "jobs.batch" => items_at(&self.object, "/status/conditions").iter().any(is_final),
             _ => false,
         }
     }
@@ -289,7 +283,7 @@ pub fn claim_source(
     index: &Index,
     volume: Option<&PersistentVolume>,
 ) -> ClaimSource {
-    let uid = text(&claim.object, "/metadata/uid");
+    let uid = text_at(&claim.object, "/metadata/uid");
     let saved = index
         .volumes
         .iter()
@@ -308,7 +302,7 @@ pub fn claim_source(
         (Some((_, Data::Skipped { reason })), _) => {
             ClaimSource::Missing(format!("the backup skipped it: {reason}"))
         }
-        _ if text(&claim.object, "/spec/volumeName").is_empty() => ClaimSource::New,
+        _ if text_at(&claim.object, "/spec/volumeName").is_empty() => ClaimSource::New,
         _ => ClaimSource::Missing(
             "its volume is neither in the backup nor in the cluster".to_owned(),
         ),

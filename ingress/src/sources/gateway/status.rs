@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use skiff_proto::model::gateway::{CONTROLLER, GROUP, Reference, RouteKind};
+use skiff_proto::value::items;
 use skiff_proto::{Object, ObjectMeta, Timestamp};
 
 /// The types that this controller sets, and removes when they no longer apply.
@@ -183,10 +184,6 @@ impl Status {
         let is_changed = new.as_object()?.iter().any(differs);
         is_changed.then(|| json!({"metadata": {"resourceVersion": version}, "status": new}))
     }
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 struct Merger {

@@ -5,14 +5,15 @@ mod read;
 
 use std::time::SystemTime;
 
+use read::read;
 use serde_json::Value;
 use skiff_proto::json::Syntax;
 use skiff_proto::selector::LabelSelector;
+use skiff_proto::value::items;
 use skiff_proto::{Model, Timestamp, duration};
 
 use crate::KindRef;
 use crate::validation::text;
-use read::read;
 
 /// How the objects of one kind are shown.
 pub struct Columns {
@@ -162,18 +163,17 @@ pub(crate) fn or(text: &str, otherwise: &str) -> String {
     if text.is_empty() { otherwise.to_owned() } else { text.to_owned() }
 }
 
-pub(crate) fn items(value: &Value) -> impl DoubleEndedIterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 /// Whether a condition of this type is `True`.
 pub(crate) fn has_condition(object: &Value, name: &str) -> bool {
-    items(&object["status"]["conditions"]).any(|c| c["type"] == name && c["status"] == "True")
+    items(&object["status"]["conditions"])
+        .iter()
+        .any(|c| c["type"] == name && c["status"] == "True")
 }
 
 /// Of a pod template's containers the names or the images, joined by commas.
 pub(crate) fn containers(template: &Value, field: &str) -> Value {
-    let texts = items(&template["spec"]["containers"]).map(|container| text(container, field));
+    let texts =
+        items(&template["spec"]["containers"]).iter().map(|container| text(container, field));
     texts.collect::<Vec<_>>().join(",").into()
 }
 
@@ -196,7 +196,7 @@ pub fn access_modes(modes: &Value) -> String {
         ("ReadWriteMany", "RWX"),
         ("ReadWriteOncePod", "RWOP"),
     ];
-    let has = |mode: &str| items(modes).any(|given| given == mode);
+    let has = |mode: &str| items(modes).iter().any(|given| given == mode);
     let short = SHORT.iter().filter(|(mode, _)| has(mode)).map(|(_, short)| *short);
     short.collect::<Vec<_>>().join(",")
 }
@@ -212,7 +212,7 @@ pub(crate) fn shortened(items: &[String], none: &str) -> String {
 
 /// The addresses of a load balancer's status, sorted, joined by commas.
 pub(crate) fn load_balancer(object: &Value) -> String {
-    let ingress = items(&object["status"]["loadBalancer"]["ingress"]);
+    let ingress = items(&object["status"]["loadBalancer"]["ingress"]).iter();
     let addresses = ingress.map(|at| or(text(at, "ip"), text(at, "hostname")));
     let mut addresses: Vec<String> = addresses.filter(|address| !address.is_empty()).collect();
     addresses.sort();

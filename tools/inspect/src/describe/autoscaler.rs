@@ -1,8 +1,9 @@
 //! HorizontalPodAutoscalers: what is measured beside what is wanted, and what follows from it.
 
 use serde_json::Value;
+use skiff_proto::value::number;
 
-use super::page::{Page, date, head, list, number};
+use super::page::{Page, date, head, list};
 use crate::fields::text;
 
 pub fn autoscaler(page: &mut Page, object: &Value) {

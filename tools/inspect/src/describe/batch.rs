@@ -3,8 +3,9 @@
 use serde_json::Value;
 use skiff_proto::Timestamp;
 use skiff_proto::duration::human;
+use skiff_proto::value::number;
 
-use super::page::{Page, controller, date, dress, head, list, name, number};
+use super::page::{Page, controller, date, dress, head, list, name};
 use super::pod::{selector, template};
 use crate::fields::text;
 

@@ -1,11 +1,12 @@
 //! The containers of a pod or of a template.
 
 use serde_json::Value;
-use skiff_proto::Quantity;
-
-use super::page::{Page, date, list, number, or, shown, texts};
-use crate::fields::text;
 use skiff_kinds::gojson;
+use skiff_proto::Quantity;
+use skiff_proto::value::{number, texts};
+
+use super::page::{Page, date, list, or, shown};
+use crate::fields::text;
 
 /// `pod`: of which variables may speak; a template has none.
 pub fn containers(

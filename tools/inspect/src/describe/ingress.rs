@@ -1,9 +1,10 @@
 //! Ingresses and their classes.
 
 use serde_json::Value;
+use skiff_proto::value::{number, texts};
 
 use super::Related;
-use super::page::{Page, dress, list, number, or, texts};
+use super::page::{Page, dress, list, or};
 use super::service::addresses;
 use crate::fields::text;
 

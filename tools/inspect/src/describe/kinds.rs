@@ -4,8 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use skiff_kinds::columns::pairs;
+use skiff_proto::value::number;
 
-use super::page::{Page, head, list, name, number, shown};
+use super::page::{Page, head, list, name, shown};
 use super::pod::selector;
 use crate::fields::text;
 

@@ -6,10 +6,11 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skiff_kinds::columns::since;
 use skiff_proto::Quantity;
+use skiff_proto::value::texts;
 
 use super::Related;
 use super::containers::quantity;
-use super::page::{Page, date, dress, list, shown, texts};
+use super::page::{Page, date, dress, list, shown};
 use crate::fields::{has_ended, text};
 
 const ROLE: &str = "node-role.kubernetes.io/";

@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skiff_kinds::columns::since;
 use skiff_proto::Timestamp;
+use skiff_proto::value::number;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
@@ -116,16 +117,8 @@ pub fn date(time: &str) -> String {
     moment.format(&format).unwrap_or_else(|_| time.to_owned())
 }
 
-pub fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or(0)
-}
-
 pub fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
-}
-
-pub fn texts(value: &Value) -> Vec<&str> {
-    list(value).filter_map(Value::as_str).collect()
 }
 
 /// Name, namespace, labels and annotations, which most pages begin with.

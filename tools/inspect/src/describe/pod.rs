@@ -5,10 +5,11 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skiff_kinds::columns::since;
 use skiff_proto::model::is_terminal_phase;
+use skiff_proto::value::number;
 use skiff_proto::{LabelSelector, Model};
 
 use super::containers::{containers, resources};
-use super::page::{Page, controller, date, dress, list, name, number};
+use super::page::{Page, controller, date, dress, list, name};
 use super::volumes::volumes;
 use crate::fields::text;
 

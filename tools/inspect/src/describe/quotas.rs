@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use skiff_proto::value::texts;
 
 use super::Related;
 use super::containers::quantity;
-use super::page::{Page, date, dress, list, name, texts};
+use super::page::{Page, date, dress, list, name};
 use crate::fields::text;
 
 pub fn namespace(page: &mut Page, object: &Value, related: &Related) {

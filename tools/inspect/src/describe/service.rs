@@ -3,9 +3,10 @@
 use serde_json::Value;
 use skiff_kinds::columns::pairs;
 use skiff_proto::model::TracedTraffic;
+use skiff_proto::value::{number, texts};
 
 use super::Related;
-use super::page::{Page, head, list, number, or, shown, texts};
+use super::page::{Page, head, list, or, shown};
 use crate::fields::text;
 
 /// Of addresses in one line.

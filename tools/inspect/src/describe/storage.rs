@@ -5,9 +5,10 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skiff_kinds::columns::{access_modes, pairs, since};
 use skiff_proto::storage::is_default_class;
+use skiff_proto::value::texts;
 
 use super::containers::quantity;
-use super::page::{Page, date, dress, list, name, texts};
+use super::page::{Page, date, dress, list, name};
 use super::{Related, volumes};
 use crate::fields::text;
 

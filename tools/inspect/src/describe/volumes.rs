@@ -1,8 +1,9 @@
 //! Where volumes come from.
 
 use serde_json::Value;
+use skiff_proto::value::number;
 
-use super::page::{Page, list, number, or, shown};
+use super::page::{Page, list, or, shown};
 use super::storage;
 use crate::fields::text;
 

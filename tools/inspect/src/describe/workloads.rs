@@ -2,12 +2,11 @@
 
 use serde_json::Value;
 use skiff_kinds::columns::pairs;
+use skiff_proto::value::{number, texts};
 
 use super::Related;
 use super::containers::quantity;
-use super::page::{
-    Page, conditions, controller as owner, date, dress, list, name, number, shown, texts,
-};
+use super::page::{Page, conditions, controller as owner, date, dress, list, name, shown};
 use super::pod::{selector, template};
 use crate::fields::text;
 

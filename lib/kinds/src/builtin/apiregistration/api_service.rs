@@ -3,10 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use skiff_proto::value::items;
 
 use crate::builtin::shared::meta::{NameRule, OBJECT_META};
 use crate::builtin::shared::names::{dns_1035_label, subdomain};
-use crate::columns::{Column, Columns, age, items, name};
+use crate::columns::{Column, Columns, age, name};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::{ALL_METADATA, Rules};
@@ -190,7 +191,7 @@ fn service(spec: &Value) -> String {
 
 /// `True`, `False (MissingEndpoints)`
 fn available(object: &Value) -> String {
-    let conditions = &mut items(&object["status"]["conditions"]);
+    let conditions = &mut items(&object["status"]["conditions"]).iter();
     match conditions.find(|condition| condition["type"] == "Available") {
         Some(condition) if condition["status"] == "True" => "True".to_owned(),
         Some(condition) => format!("{} ({})", text(condition, "status"), text(condition, "reason")),

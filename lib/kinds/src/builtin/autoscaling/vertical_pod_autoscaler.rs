@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 use skiff_proto::Quantity;
+use skiff_proto::value::items;
 
 use crate::builtin::shared::meta::OBJECT_META;
-use crate::columns::{Column, Columns, age, items, name};
+use crate::columns::{Column, Columns, age, name};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::{ALL_METADATA, Rules};
@@ -280,7 +281,7 @@ static COLUMNS: Columns = Columns {
     ],
     cells: |o, now| {
         let target = &o["status"]["recommendation"]["containerRecommendations"][0]["target"];
-        let mut conditions = items(&o["status"]["conditions"]);
+        let mut conditions = items(&o["status"]["conditions"]).iter();
         let provided = conditions.find(|c| c["type"] == "RecommendationProvided");
         let provided = provided.map_or("", |condition| text(condition, "status"));
         let shown = |value: &str| if value.is_empty() { Value::Null } else { value.into() };

@@ -1,6 +1,7 @@
 //! Endpoints: the older form of EndpointSlices.
 
 use serde_json::Value;
+use skiff_proto::value::items;
 
 use crate::builtin::shared::addresses::non_special;
 use crate::builtin::shared::enums::PROTOCOL;
@@ -8,7 +9,7 @@ use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::names::{self, dns_label, qualified_name, subdomain};
 use crate::builtin::shared::pod_spec::container::port_range;
 use crate::builtin::shared::references::OBJECT_REFERENCE;
-use crate::columns::{Column, Columns, age, count, items, name, shortened};
+use crate::columns::{Column, Columns, age, count, name, shortened};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::Rules;
@@ -150,11 +151,11 @@ static COLUMNS: Columns = Columns {
 fn endpoints(endpoints: &Value) -> Vec<String> {
     let mut pairs = Vec::new();
     for subset in items(&endpoints["subsets"]) {
-        let addresses = || items(&subset["addresses"]).map(|address| text(address, "ip"));
-        if items(&subset["ports"]).next().is_none() {
+        let addresses = || items(&subset["addresses"]).iter().map(|address| text(address, "ip"));
+        if items(&subset["ports"]).iter().next().is_none() {
             pairs.extend(addresses().map(str::to_owned));
         }
-        for port in items(&subset["ports"]).map(|port| count(&port["port"])) {
+        for port in items(&subset["ports"]).iter().map(|port| count(&port["port"])) {
             let joined = |ip: &str| match ip.contains(':') {
                 true => format!("[{ip}]:{port}"),
                 false => format!("{ip}:{port}"),

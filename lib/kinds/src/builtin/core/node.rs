@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 
 use serde_json::{Value, json};
+use skiff_proto::value::items;
 
 use crate::builtin::shared::addresses::is_dual_stack;
 use crate::builtin::shared::enums::TAINT_EFFECT;
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::names::{cidr, label_value, qualified_name};
-use crate::columns::{Column, Columns, age, has_condition, items, name, or};
+use crate::columns::{Column, Columns, age, has_condition, name, or};
 use crate::field_table::{Presence, tables};
 use crate::path::Path;
 use crate::rules::Rules;
@@ -392,7 +393,8 @@ static COLUMNS: Columns = Columns {
 };
 
 fn status(node: &Value) -> String {
-    let told = items(&node["status"]["conditions"]).any(|condition| condition["type"] == "Ready");
+    let told =
+        items(&node["status"]["conditions"]).iter().any(|condition| condition["type"] == "Ready");
     let status = match (told, has_condition(node, "Ready")) {
         (_, true) => "Ready",
         (true, false) => "NotReady",
@@ -418,7 +420,7 @@ fn roles(node: &Value) -> String {
 }
 
 fn address(node: &Value, kind: &str) -> String {
-    let found = items(&node["status"]["addresses"]).find(|address| address["type"] == kind);
+    let found = items(&node["status"]["addresses"]).iter().find(|address| address["type"] == kind);
     or(found.map(|address| text(address, "address")).unwrap_or_default(), "<none>")
 }
 

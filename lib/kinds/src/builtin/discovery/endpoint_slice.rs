@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
+use skiff_proto::value::items;
 
 use crate::builtin::core::endpoints::application;
 use crate::builtin::shared::addresses::non_special;
@@ -11,7 +12,7 @@ use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::names::{dns_label, ip, subdomain};
 use crate::builtin::shared::pod_spec::container::port_range;
 use crate::builtin::shared::references::OBJECT_REFERENCE;
-use crate::columns::{Column, Columns, age, items, name, shortened};
+use crate::columns::{Column, Columns, age, name, shortened};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::{Rules, entries};
@@ -219,8 +220,9 @@ static COLUMNS: Columns = Columns {
         Column::AGE,
     ],
     cells: |o, now| {
-        let ports: Vec<String> = items(&o["ports"]).map(port).collect();
-        let addresses = items(&o["endpoints"]).flat_map(|endpoint| items(&endpoint["addresses"]));
+        let ports: Vec<String> = items(&o["ports"]).iter().map(port).collect();
+        let addresses =
+            items(&o["endpoints"]).iter().flat_map(|endpoint| items(&endpoint["addresses"]));
         let addresses: Vec<String> =
             addresses.filter_map(Value::as_str).map(str::to_owned).collect();
         vec![

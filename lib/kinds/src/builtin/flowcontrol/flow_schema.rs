@@ -1,11 +1,12 @@
 //! FlowSchemas: which priority level and which flow a request belongs to.
 
 use serde_json::Value;
+use skiff_proto::value::items;
 
 use super::{EXEMPT, FLOW_SCHEMAS, default_objects, validate_status};
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::names::{dns_label, subdomain};
-use crate::columns::{Column, Columns, age, items, name, or};
+use crate::columns::{Column, Columns, age, name, or};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::{ALL_METADATA, Rules};
@@ -318,7 +319,7 @@ fn unless_wildcard<'a>(
     list: &'a Value,
     nouns: &str,
 ) -> Vec<&'a str> {
-    let entries: Vec<&str> = items(list).filter_map(Value::as_str).collect();
+    let entries: Vec<&str> = items(list).iter().filter_map(Value::as_str).collect();
     if !entries.contains(&"*") {
         return entries;
     }
@@ -340,7 +341,8 @@ static COLUMNS: Columns = Columns {
     ],
     cells: |schema, now| {
         let spec = &schema["spec"];
-        let dangling = items(&schema["status"]["conditions"]).find(|c| c["type"] == "Dangling");
+        let dangling =
+            items(&schema["status"]["conditions"]).iter().find(|c| c["type"] == "Dangling");
         vec![
             name(schema),
             text(&spec["priorityLevelConfiguration"], "name").into(),

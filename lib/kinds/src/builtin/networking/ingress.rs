@@ -1,6 +1,7 @@
 //! Ingresses: HTTP from outside to Services.
 
 use serde_json::{Value, json};
+use skiff_proto::value::items;
 
 use crate::builtin::shared::addresses;
 use crate::builtin::shared::enums::PROTOCOL;
@@ -8,7 +9,7 @@ use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::names::{dns_label, port_name, subdomain, wildcard_subdomain};
 use crate::builtin::shared::pod_spec::container::port_range;
 use crate::builtin::shared::references::TYPED_LOCAL_OBJECT_REFERENCE;
-use crate::columns::{Column, Columns, age, items, load_balancer, name, or};
+use crate::columns::{Column, Columns, age, load_balancer, name, or};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::Rules;
@@ -313,7 +314,7 @@ static COLUMNS: Columns = Columns {
         Column::AGE,
     ],
     cells: |o, now| {
-        let tls = items(&o["spec"]["tls"]).next().is_some();
+        let tls = items(&o["spec"]["tls"]).iter().next().is_some();
         vec![
             name(o),
             or(text(&o["spec"], "ingressClassName"), "<none>").into(),
@@ -327,8 +328,8 @@ static COLUMNS: Columns = Columns {
 
 /// Of the first three rules the hosts, and how many rules there are beyond.
 fn hosts(rules: &Value) -> String {
-    let all = items(rules).count();
-    let first = items(rules).take(3).map(|rule| text(rule, "host"));
+    let all = items(rules).len();
+    let first = items(rules).iter().take(3).map(|rule| text(rule, "host"));
     match first.filter(|host| !host.is_empty()).collect::<Vec<_>>().join(",") {
         hosts if hosts.is_empty() => "*".to_owned(),
         hosts if all > 3 => format!("{hosts} + {} more...", all - 3),

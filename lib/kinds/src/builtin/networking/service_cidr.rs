@@ -1,11 +1,12 @@
 //! ServiceCIDRs: the ranges that cluster IPs are allocated from.
 
 use serde_json::Value;
+use skiff_proto::value::items;
 
 use super::ip_address::without_leading_zeros;
 use crate::builtin::shared::meta::{CONDITION, OBJECT_META};
 use crate::builtin::shared::names::{self, Faults, parse_cidr};
-use crate::columns::{Column, Columns, age, items, name};
+use crate::columns::{Column, Columns, age, name};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::{ALL_METADATA, Rules};
@@ -58,7 +59,7 @@ tables! {
 }
 
 fn cidrs(object: &Value) -> Vec<&str> {
-    items(&object["spec"]["cidrs"]).filter_map(Value::as_str).collect()
+    items(&object["spec"]["cidrs"]).iter().filter_map(Value::as_str).collect()
 }
 
 fn validate_new(object: &Value) -> Vec<FieldError> {

@@ -1,10 +1,11 @@
 //! RoleBindings: whom a role is given to in one namespace.
 
 use serde_json::{Value, json};
+use skiff_proto::value::items;
 
 use crate::builtin::shared::meta::{NameRule, OBJECT_META};
 use crate::builtin::shared::names::{path_segment, subdomain};
-use crate::columns::{Column, Columns, age, items, name};
+use crate::columns::{Column, Columns, age, name};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::Rules;
@@ -158,7 +159,7 @@ pub(crate) static COLUMNS: Columns = Columns {
 
 /// `alice, bob`; a service account with its namespace.
 fn subjects(binding: &Value, kind: &str) -> String {
-    let named = items(&binding["subjects"]).filter(|subject| subject["kind"] == kind);
+    let named = items(&binding["subjects"]).iter().filter(|subject| subject["kind"] == kind);
     let names = named.map(|subject| match text(subject, "namespace") {
         namespace if kind == "ServiceAccount" => format!("{namespace}/{}", text(subject, "name")),
         _ => text(subject, "name").to_owned(),

@@ -8,6 +8,7 @@ use skiff_client::{DeleteOptions, Target};
 use skiff_proto::model::{PolicyRule, Role, RoleBinding};
 use skiff_proto::policy_rules::missing;
 use skiff_proto::resource::NAMESPACES;
+use skiff_proto::value::items;
 use skiff_proto::{Model, Status};
 
 use crate::connect::{Session, explain, told};
@@ -114,7 +115,7 @@ impl Reconcile {
             |binding| ["apiGroup", "kind", "name"].map(|key| text(binding, &["roleRef", key]));
         let (mut step, object, details) = match existing {
             None if is_binding => {
-                let added = tell("missing subjects added", list(&wanted["subjects"]), subject);
+                let added = tell("missing subjects added", items(&wanted["subjects"]), subject);
                 (Step::Create, wanted.clone(), added)
             }
             None => {
@@ -153,7 +154,7 @@ impl Reconcile {
 
     /// Returns the lines that describe the change.
     fn merge_subjects(&self, binding: &mut Value, wanted: &Value) -> Vec<String> {
-        let (present, required) = (list(&binding["subjects"]), list(&wanted["subjects"]));
+        let (present, required) = (items(&binding["subjects"]), items(&wanted["subjects"]));
         let added = subjects_not_in(present, required);
         let mut removed = subjects_not_in(required, present);
         removed.retain(|_| self.remove_extra_subjects);
@@ -267,10 +268,6 @@ async fn ensure_namespace(
         Err(status) if !matches!(status.code, 403 | 409) => Err(status),
         _ => Ok(()),
     }
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn rules(role: &Value) -> anyhow::Result<Vec<PolicyRule>> {

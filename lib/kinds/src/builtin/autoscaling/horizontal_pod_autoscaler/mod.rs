@@ -4,9 +4,10 @@ pub(crate) mod fields;
 pub(crate) mod rules;
 
 use serde_json::{Value, json};
+use skiff_proto::value::items;
 
 use self::fields::HORIZONTAL_POD_AUTOSCALER;
-use crate::columns::{Column, Columns, age, count, items, name};
+use crate::columns::{Column, Columns, age, count, name};
 use crate::rules::Rules;
 use crate::validation::text;
 use crate::{DefaultRoles, Kind};
@@ -91,8 +92,11 @@ pub(crate) static COLUMNS: Columns = Columns {
 };
 
 fn targets(metrics: &Value, statuses: &Value) -> String {
-    let all: Vec<String> =
-        items(metrics).enumerate().map(|(at, metric)| target(metric, &statuses[at])).collect();
+    let all: Vec<String> = items(metrics)
+        .iter()
+        .enumerate()
+        .map(|(at, metric)| target(metric, &statuses[at]))
+        .collect();
     match all.len() {
         0 => "<none>".to_owned(),
         n if n > SHOWN => format!("{} + {} more...", all[..SHOWN].join(", "), n - SHOWN),

@@ -4,8 +4,9 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use skiff_proto::model::is_terminal_phase;
+use skiff_proto::value::items;
 
-use crate::columns::{Column, Columns, age, count, has_condition, items, name, or, since};
+use crate::columns::{Column, Columns, age, count, has_condition, name, or, since};
 use crate::validation::text;
 
 pub(crate) static COLUMNS: Columns = Columns {
@@ -62,14 +63,14 @@ struct Seen<'a> {
 impl<'a> Seen<'a> {
     fn of(pod: &'a Value) -> Self {
         let (spec, status) = (&pod["spec"], &pod["status"]);
-        let sidecars = items(&spec["initContainers"]).filter(|c| is_sidecar(c)).count();
+        let sidecars = items(&spec["initContainers"]).iter().filter(|c| is_sidecar(c)).count();
         let gated = |c: &Value| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated";
         let reason = match text(status, "reason") {
-            _ if items(&status["conditions"]).any(gated) => "SchedulingGated",
+            _ if items(&status["conditions"]).iter().any(gated) => "SchedulingGated",
             "" => text(status, "phase"),
             reason => reason,
         };
-        let total = items(&spec["containers"]).count() + sidecars;
+        let total = items(&spec["containers"]).len() + sidecars;
         let reason = reason.to_owned();
         let mut seen = Self { ready: 0, total, restarts: 0, last_end: "", reason };
         let waits = seen.init_containers(pod);
@@ -85,11 +86,11 @@ impl<'a> Seen<'a> {
     /// What the pod waits for before its containers start.
     fn init_containers(&mut self, pod: &'a Value) -> Option<String> {
         let specs = &pod["spec"]["initContainers"];
-        for (at, status) in items(&pod["status"]["initContainerStatuses"]).enumerate() {
+        for (at, status) in items(&pod["status"]["initContainerStatuses"]).iter().enumerate() {
             self.count_restarts(status);
             let (waiting, terminated) =
                 (&status["state"]["waiting"], &status["state"]["terminated"]);
-            let sidecar = items(specs).any(|c| c["name"] == status["name"] && is_sidecar(c));
+            let sidecar = items(specs).iter().any(|c| c["name"] == status["name"] && is_sidecar(c));
             if terminated.is_object() && count(&terminated["exitCode"]) == 0 {
                 continue;
             }
@@ -99,7 +100,7 @@ impl<'a> Seen<'a> {
             }
             return Some(match text(waiting, "reason") {
                 _ if terminated.is_object() => format!("Init:{}", ended(terminated)),
-                "" | "PodInitializing" => format!("Init:{at}/{}", items(specs).count()),
+                "" | "PodInitializing" => format!("Init:{at}/{}", items(specs).len()),
                 reason => format!("Init:{reason}"),
             });
         }
@@ -110,7 +111,9 @@ impl<'a> Seen<'a> {
     fn containers(&mut self, pod: &'a Value) {
         (self.restarts, self.last_end) = (0, "");
         let sidecar = |name: &Value| {
-            items(&pod["spec"]["initContainers"]).any(|c| c["name"] == *name && is_sidecar(c))
+            items(&pod["spec"]["initContainers"])
+                .iter()
+                .any(|c| c["name"] == *name && is_sidecar(c))
         };
         for status in items(&pod["status"]["initContainerStatuses"]) {
             if sidecar(&status["name"]) {
@@ -118,7 +121,7 @@ impl<'a> Seen<'a> {
             }
         }
         let (mut running, mut error) = (false, None);
-        for status in items(&pod["status"]["containerStatuses"]).rev() {
+        for status in items(&pod["status"]["containerStatuses"]).iter().rev() {
             self.count_restarts(status);
             let state = &status["state"];
             let waiting = text(&state["waiting"], "reason");
@@ -174,7 +177,7 @@ fn ended(terminated: &Value) -> String {
 
 /// `1/2`
 fn readiness_gates(pod: &Value) -> String {
-    let gates = || items(&pod["spec"]["readinessGates"]);
+    let gates = || items(&pod["spec"]["readinessGates"]).iter();
     let open = gates().filter(|gate| has_condition(pod, text(gate, "conditionType"))).count();
     match gates().count() {
         0 => "<none>".to_owned(),

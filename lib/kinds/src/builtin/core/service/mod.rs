@@ -4,11 +4,12 @@ pub(crate) mod fields;
 pub(crate) mod rules;
 
 use serde_json::{Map, Value, json};
+use skiff_proto::value::items;
 
 use self::fields::SERVICE;
 use self::rules::has_health_check;
 use crate::builtin::shared::meta::NameRule;
-use crate::columns::{Column, Columns, age, count, items, load_balancer, name, or, pairs};
+use crate::columns::{Column, Columns, age, count, load_balancer, name, or, pairs};
 use crate::defaults::text_or;
 use crate::rules::{Rules, put};
 use crate::validation::{list, number, text};
@@ -267,7 +268,7 @@ fn external_ip(service: &Value) -> String {
         _ => None,
     };
     let none = if balancer.is_some() { "<pending>" } else { "<none>" };
-    let external = items(&spec["externalIPs"]).filter_map(Value::as_str);
+    let external = items(&spec["externalIPs"]).iter().filter_map(Value::as_str);
     let ips: Vec<&str> = balancer.iter().map(String::as_str).chain(external).collect();
     or(&ips.into_iter().filter(|ip| !ip.is_empty()).collect::<Vec<_>>().join(","), none)
 }
@@ -281,7 +282,7 @@ fn ports(spec: &Value) -> String {
             node_port => format!("{number}:{node_port}/{protocol}"),
         }
     };
-    items(&spec["ports"]).map(port).collect::<Vec<_>>().join(",")
+    items(&spec["ports"]).iter().map(port).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
