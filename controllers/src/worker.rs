@@ -15,6 +15,7 @@ use skiff_kit::metrics::{self, Histogram, Page};
 use skiff_kit::panics::{self, Panicked};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use crate::timers::Timers;
 use crate::write::{Chain, Failure};
@@ -183,7 +184,8 @@ async fn work<R: Reconcile>(workers: &Workers<R>, rechecks: &Timers<R::Key>, key
         controller.reconcile(&key).await
     };
     let steps = Steps::subscribe();
-    let outcome = panics::caught(work).await;
+    let span = tracing::info_span!("reconcile", controller = %name, object = %key);
+    let outcome = panics::caught(work).instrument(span).await;
     match judge(name, &key, outcome) {
         Next::Done { recheck } => {
             // A delay that was computed before a step of the clock may be wrong.

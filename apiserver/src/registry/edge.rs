@@ -18,6 +18,7 @@ use skiff_client::{
 use skiff_kit::panics::{self, Panicked};
 use skiff_proto::resource::NODES;
 use skiff_proto::{Object, Status};
+use tracing::Instrument;
 
 use super::Caller;
 
@@ -71,7 +72,11 @@ async fn request<T>(
         panics::drill("apiserver", About(target));
         work.await
     };
-    panics::caught(work).await.unwrap_or_else(|panicked| Err(failed(verb, target, &panicked)))
+    let span = tracing::info_span!("request", verb = %verb, object = %About(target));
+    panics::caught(work)
+        .instrument(span)
+        .await
+        .unwrap_or_else(|panicked| Err(failed(verb, target, &panicked)))
 }
 
 /// An answer that goes on. After a panic it ends with the failure.

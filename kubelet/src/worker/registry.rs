@@ -11,6 +11,7 @@ use skiff_proto::Object;
 use skiff_proto::model::Pod;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use super::exit_record::ExitRecord;
 use super::handle::{Desired, WorkerHandle};
@@ -218,7 +219,8 @@ impl Workers {
                     () = self.shutdown.cancelled() => None,
                 }
             };
-            let panicked = match edge::caught("kubelet", &object, worker).await {
+            let span = tracing::info_span!("pod", object = %object);
+            let panicked = match edge::caught("kubelet", &object, worker).instrument(span).await {
                 Ok(outcome) => return outcome,
                 Err(panicked) => panicked,
             };

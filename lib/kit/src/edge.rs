@@ -48,7 +48,9 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     let limit = LIMITS.lock().entry(part).or_insert_with(new_limit).clone();
+    let span = tracing::Span::current();
     let caught = move || {
+        let _span = span.enter();
         let drilled = || {
             panics::drill(part, &object);
             // While pods keep coming, this thread never ends, and keeps free pages of every size.

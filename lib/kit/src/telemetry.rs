@@ -1,28 +1,46 @@
-//! Logs: one line an event to stderr, filtered by `SKIFF_LOG`: a level, and others for parts, as
-//! in `info,skiff_kubelet=debug`.
+//! Logs: one line for each event, on stderr.
+//!
+//! `SKIFF_LOG` sets the level, also for modules and for spans, as in `info,skiff_kubelet=debug` or
+//! `info,[{object=shop/web}]=debug`. Work on one object runs in a span with the field `object`, so
+//! that each of its lines names the object.
 
 use std::fmt::Write;
 use std::io::{IsTerminal, stderr};
 
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
-/// Starts logging for the process. `default` is the filter when `SKIFF_LOG` is not set.
+/// Starts logging for the process. `default` is the filter when no variable has a valid one.
 pub fn init(default: &str) {
-    let wanted = std::env::var("SKIFF_LOG").ok().and_then(|text| text.parse().ok());
-    let filter: Targets = wanted
-        .or_else(|| default.parse().ok())
-        .unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    let variable = |name: &str| std::env::var(name).ok();
+    let texts = candidates(variable("SKIFF_LOG"), variable("RUST_LOG"), default);
+    let filter = texts.iter().find_map(|text| parse_filter(text));
+    let filter = filter.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO).boxed());
     let lines = fmt::layer()
         .fmt_fields(EscapedFields)
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal());
     // A second call, as tests make it, changes nothing.
-    let _ = tracing_subscriber::registry().with(lines).with(filter).try_init();
+    let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
+}
+
+/// The filters to try, in order. `RUST_LOG` is often set for another program, so it only adds to the default.
+fn candidates(skiff_log: Option<String>, rust_log: Option<String>, default: &str) -> Vec<String> {
+    let rust_log = rust_log.filter(|text| !text.is_empty()).map(|text| format!("{default},{text}"));
+    [skiff_log, rust_log, Some(default.to_owned())].into_iter().flatten().collect()
+}
+
+/// A filter for spans has to look at every event of its level, so it is used only if `text` needs it.
+fn parse_filter(text: &str) -> Option<Box<dyn Layer<Registry> + Send + Sync>> {
+    if text.contains('[') {
+        Some(EnvFilter::builder().with_regex(false).parse(text).ok()?.boxed())
+    } else {
+        Some(text.parse::<Targets>().ok()?.boxed())
+    }
 }
 
 /// Formats the message and the fields of events and spans so that user text in them cannot start
@@ -50,5 +68,51 @@ impl Write for Escaping<'_> {
                 self.0.write_char(c)
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Seek};
+    use std::sync::Arc;
+
+    use super::*;
+
+    fn log_with(filter: &str) -> String {
+        let file = Arc::new(tempfile::tempfile().expect("a file"));
+        let lines =
+            fmt::layer().fmt_fields(EscapedFields).with_writer(file.clone()).with_ansi(false);
+        let subscriber = tracing_subscriber::registry()
+            .with(parse_filter(filter).expect("a filter"))
+            .with(lines);
+        tracing::subscriber::with_default(subscriber, || {
+            for name in ["shop/web", "shop/web-2"] {
+                let _span = tracing::info_span!("pod", object = %name).entered();
+                tracing::debug!("detail");
+                tracing::info!("started");
+            }
+        });
+        let mut text = String::new();
+        (&*file).rewind().and_then(|()| (&*file).read_to_string(&mut text)).expect("reads");
+        text
+    }
+
+    #[test]
+    fn rust_log_adds_to_the_default() {
+        let with = |rust_log: &str| log_with(&candidates(None, Some(rust_log.into()), "info")[0]);
+        assert_eq!(with("other_program=trace").matches("started").count(), 2);
+        assert_eq!(with("[{object=shop/web}]=debug").matches("detail").count(), 1);
+        assert_eq!(with("debug").matches("detail").count(), 2);
+        assert_eq!(with("error"), "");
+    }
+
+    #[test]
+    fn a_filter_selects_the_lines_of_one_object() {
+        let all = log_with("info");
+        assert!(all.contains("pod{object=shop/web}") && !all.contains("detail"), "{all}");
+        let selected = log_with("info,[{object=shop/web}]=debug");
+        let details: Vec<_> = selected.lines().filter(|line| line.contains("detail")).collect();
+        assert!(matches!(details[..], [only] if only.contains("{object=shop/web}")), "{selected}");
+        assert_eq!(selected.matches("started").count(), 2);
     }
 }

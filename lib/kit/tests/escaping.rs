@@ -67,6 +67,7 @@ fn any_text_is_logged_as_one_printable_line() {
         .args(["--exact", "any_text_is_logged_as_one_printable_line"])
         .env(CHILD, "1")
         .env_remove("SKIFF_LOG")
+        .env_remove("RUST_LOG")
         .output()
         .expect("the test program runs");
     let log = String::from_utf8(child.stderr).expect("UTF-8");

@@ -26,6 +26,7 @@ use skiff_proto::{Labels, Model, Object, ObjectKey, Resource, resource};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use self::metrics::Metrics;
 use crate::budgets::Budget;
@@ -277,7 +278,8 @@ async fn schedule(
         tasks.spawn(async move {
             let pod = decision.pod().clone();
             let done = execute::execute(&*api, &recorder, &shared, decision);
-            if let Err(panicked) = panics::caught(done).await {
+            let span = tracing::info_span!("bind", object = %pod.key);
+            if let Err(panicked) = panics::caught(done).instrument(span).await {
                 panicked.tell("scheduler-binding", &pod.key);
                 shared.metrics.errors.increment();
                 shared.change(|scheduler, now| scheduler.bind_failed(&pod.uid, now));
