@@ -3,12 +3,10 @@
 
 use std::io;
 
-use skiff_host::netlink::{Connection, attribute, plain, protocols};
+use skiff_host::netfilter::Connection;
+use skiff_host::netlink::attribute;
+use skiff_host::nftables::{self, GET_CHAIN, GET_RULE};
 
-/// `linux/netfilter/nf_tables.h`: subsystem 10.
-const GET_TABLE: u16 = 10 << 8 | 1;
-const GET_CHAIN: u16 = 10 << 8 | 4;
-const GET_RULE: u16 = 10 << 8 | 7;
 /// In the messages of tables, chains and rules.
 const TABLE: u16 = 1;
 const CHAIN_NAME: u16 = 3;
@@ -32,37 +30,34 @@ pub fn count_rules(ipv4: bool, table: &str, comment: &str) -> io::Result<usize> 
 }
 
 pub fn has_table(ipv4: bool, table: &str) -> bool {
-    exists(ipv4, GET_TABLE, &[(TABLE, table)])
+    nftables::has_table(family(ipv4), table)
 }
 
 /// True if the `nat` table has the chain.
 pub fn has_chain(ipv4: bool, chain: &str) -> bool {
-    exists(ipv4, GET_CHAIN, &[(TABLE, "nat"), (CHAIN_NAME, chain)])
-}
-
-fn exists(ipv4: bool, kind: u16, names: &[(u16, &str)]) -> bool {
-    Connection::open(protocols::NETLINK_NETFILTER)
-        .and_then(|mut connection| connection.ask(kind, &header(ipv4), &encode(names), |_| ()))
+    let names = encode(&[(TABLE, "nat"), (CHAIN_NAME, chain)]);
+    Connection::open()
+        .and_then(|mut connection| connection.ask(GET_CHAIN, family(ipv4), &names, |_| ()))
         .is_ok()
 }
 
 fn handles(ipv4: bool, names: &[(u16, &str)], texts: &[&str]) -> io::Result<Vec<u64>> {
-    let (mut connection, mut found) = (Connection::open(protocols::NETLINK_NETFILTER)?, Vec::new());
-    connection.dump(GET_RULE, &header(ipv4), &encode(names), |rule| {
+    let mut found = Vec::new();
+    Connection::open()?.dump_of(GET_RULE, family(ipv4), &encode(names), |rule| {
         if texts.iter().all(|text| holds(rule, text)) {
-            let handle = rule.get(4..).and_then(|attributes| attribute(attributes, RULE_HANDLE));
+            let handle = attribute(rule, RULE_HANDLE);
             found.extend(handle.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes));
         }
     })?;
     Ok(found)
 }
 
-fn header(ipv4: bool) -> [u8; 4] {
-    [if ipv4 { libc::AF_INET } else { libc::AF_INET6 } as u8, 0, 0, 0]
+fn family(ipv4: bool) -> u8 {
+    (if ipv4 { libc::AF_INET } else { libc::AF_INET6 }) as u8
 }
 
 fn encode(names: &[(u16, &str)]) -> Vec<u8> {
-    names.iter().flat_map(|(kind, name)| plain(*kind, &[name.as_bytes(), &[0]].concat())).collect()
+    names.iter().flat_map(|(kind, name)| nftables::text(*kind, name)).collect()
 }
 
 /// Whether this very text is in a message, where each text ends with a zero.

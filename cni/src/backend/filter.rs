@@ -12,7 +12,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use skiff_host::netlink::{Connection, plain, protocols};
 use skiff_host::program::Program;
 
 use super::model::{Backend, Node, Peer, VNI, VXLAN_LINK, VXLAN_PORT, WIREGUARD_LINK};
@@ -21,10 +20,6 @@ use crate::names::POD_BRIDGE;
 
 pub const TABLE: &str = "skiff-tunnel";
 const POD_LINKS: [&str; 3] = [POD_BRIDGE, VXLAN_LINK, WIREGUARD_LINK];
-/// NFT_MSG_GETTABLE, NFPROTO_INET and NFTA_TABLE_NAME.
-const GET_TABLE: u16 = 0x0a01;
-const INET: u8 = 1;
-const TABLE_NAME: u16 = 1;
 
 #[derive(Default)]
 struct Table {
@@ -178,8 +173,5 @@ pub fn write(script: Option<&str>, on_spawn: fn(u32)) -> Result<bool, CniError> 
 
 /// Needs no `nft`.
 fn exists() -> bool {
-    let name = plain(TABLE_NAME, format!("{TABLE}\0").as_bytes());
-    Connection::open(protocols::NETLINK_NETFILTER)
-        .and_then(|mut netfilter| netfilter.ask(GET_TABLE, &[INET, 0, 0, 0], &name, |_| ()))
-        .is_ok()
+    skiff_host::nftables::has_table(libc::NFPROTO_INET as u8, TABLE)
 }

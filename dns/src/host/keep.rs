@@ -75,7 +75,7 @@ impl Watch {
 
     /// Returns when the table or one of the addresses may have changed.
     async fn changed(&self) -> io::Result<()> {
-        let table = [nftables::TABLE.to_vec()];
+        let table = [[nftables::TABLE.as_bytes(), &[0]].concat()];
         tokio::select! {
             changed = mentioned(&self.rules, &table) => changed,
             changed = mentioned(&self.addresses, &self.octets) => changed,

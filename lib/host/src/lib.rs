@@ -15,6 +15,7 @@
 //! | `program` | Run a program with a timeout |
 //! | `netns` | Run work in another network namespace |
 //! | `rtnetlink` | Read and change links, addresses and routes (feature `netlink`) |
+//! | `netfilter`, `nftables` | Read and change nftables without the `nft` program (feature `netlink`) |
 //! | `netlink` | Exchange raw messages of other netlink protocols (feature `netlink`) |
 
 #[cfg(target_os = "linux")]
@@ -29,9 +30,13 @@ pub mod limits;
 #[cfg(target_os = "linux")]
 pub mod mounts;
 #[cfg(all(target_os = "linux", feature = "netlink"))]
+pub mod netfilter;
+#[cfg(all(target_os = "linux", feature = "netlink"))]
 pub mod netlink;
 #[cfg(target_os = "linux")]
 pub mod netns;
+#[cfg(all(target_os = "linux", feature = "netlink"))]
+pub mod nftables;
 #[cfg(target_os = "linux")]
 pub mod program;
 #[cfg(target_os = "linux")]

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
+use skiff_host::netfilter::Connection;
 use skiff_host::netlink::{attribute, plain};
+use skiff_host::nftables::GET_RULE;
 
 use crate::backend::nftables::wire::put_address;
-use crate::kernel::netfilter::Connection;
 
 pub const TABLE: &[u8] = b"skiff-dns\0";
-const GET_RULE: u16 = 0x0a07;
 const INET: u8 = 1;
 const RULE_TABLE: u16 = 1;
 const RULE_CHAIN: u16 = 2;

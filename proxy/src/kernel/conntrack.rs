@@ -9,10 +9,10 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use skiff_host::netfilter::Connection;
 use skiff_host::netlink::{attribute, attributes, ignore, nested, plain};
 use skiff_host::rtnetlink::Netlink;
 
-use crate::kernel::netfilter::Connection;
 use crate::model::settings::Family;
 use crate::model::table::{Retired, Table};
 use crate::model::{Front, Protocol};

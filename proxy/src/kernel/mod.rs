@@ -3,5 +3,4 @@
 pub(crate) mod addresses;
 pub mod conntrack;
 pub mod monitor;
-pub(crate) mod netfilter;
 pub mod sysctl;

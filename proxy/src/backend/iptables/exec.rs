@@ -1,19 +1,19 @@
 //! Runs iptables. Blocking: the driver calls it on a thread for that.
 
+use skiff_host::netfilter::Connection;
 use skiff_host::netlink::attribute;
+use skiff_host::nftables::GET_CHAIN;
 use skiff_host::program::Program;
 
 use crate::backend::iptables::transaction::{Observed, is_ours};
 use crate::error::ProxyError;
 use crate::kernel::monitor;
-use crate::kernel::netfilter::Connection;
 use crate::model::settings::Family;
 
 /// Seconds to wait for another program that holds the xtables lock (the legacy variant has one).
 const LOCK_WAIT_SECONDS: &str = "10";
 
-/// NFT_MSG_GETCHAIN and NFTA_CHAIN_NAME.
-const GET_CHAIN: u16 = 0x0a04;
+/// NFTA_CHAIN_NAME.
 const CHAIN_NAME: u16 = 3;
 
 /// Brings one transaction in.

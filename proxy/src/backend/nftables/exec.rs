@@ -7,7 +7,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 
-use skiff_host::netlink::{attribute, ignore, put};
+use skiff_host::netfilter::Connection;
+use skiff_host::netlink::{attribute, ignore};
+use skiff_host::nftables::{
+    GET_CHAIN, GET_ELEMENTS, GET_RULE, GET_TABLE, SUBSYSTEM, read_text, table_name,
+};
 use skiff_host::program::{Program, ProgramError};
 
 use crate::backend::nftables::element::{Element, MAPS, Phase};
@@ -16,19 +20,12 @@ use crate::backend::nftables::ruleset::TABLE;
 use crate::backend::nftables::wire::{self, Counter, Raw, Remembered};
 use crate::error::{ProxyError, kernel};
 use crate::kernel::monitor::{self, Announcement};
-use crate::kernel::netfilter::Connection;
 use crate::model::settings::Family;
 
 const PROGRAM: &str = "nft";
 const CLOSING_STACK_BYTES: usize = 64 << 10;
-/// NFNL_SUBSYS_NFTABLES.
-pub const SUBSYSTEM: u8 = 10;
 const DELETE_TABLE: u8 = 2;
-const GET_TABLE: u16 = 0x0a01;
-const GET_CHAIN: u16 = 0x0a04;
-const GET_RULE: u16 = 0x0a07;
 const NEW_ELEMENTS: u8 = 12;
-const GET_ELEMENTS: u16 = 0x0a0d;
 const DELETE_ELEMENTS: u8 = 14;
 const NLM_F_CREATE: u16 = 0x400;
 
@@ -135,8 +132,8 @@ pub fn observe(family: Family, table: &str) -> Result<Observed, ProxyError> {
         }
     });
     tables.map_err(&failed)?;
-    let rules = connection.dump_of(GET_RULE, number, &named(table), |rule| {
-        let chain = attribute(rule, RULE_CHAIN).map(text_of).unwrap_or_default();
+    let rules = connection.dump_of(GET_RULE, number, &table_name(table), |rule| {
+        let chain = attribute(rule, RULE_CHAIN).map(read_text).unwrap_or_default();
         *observed.rules.entry(chain).or_default() += 1;
     });
     rules.map_err(&failed)?;
@@ -145,22 +142,12 @@ pub fn observe(family: Family, table: &str) -> Result<Observed, ProxyError> {
 
 /// Every message about a table, or what is in it, begins with the table's name.
 fn is_of(attributes: &[u8], table: &str) -> bool {
-    attribute(attributes, NAME).is_some_and(|name| text_of(name) == table)
+    attribute(attributes, NAME).is_some_and(|name| read_text(name) == table)
 }
 
 /// Whether an announcement is about a table or anything in it.
 pub fn is_about(announced: &Announcement, table: &str) -> bool {
     announced.kind >> 8 == u16::from(SUBSYSTEM) && is_of(announced.payload(), table)
-}
-
-fn named(table: &str) -> Vec<u8> {
-    let mut attributes = Vec::new();
-    put(&mut attributes, NAME, &[table.as_bytes(), &[0]].concat());
-    attributes
-}
-
-fn text_of(name: &[u8]) -> String {
-    String::from_utf8_lossy(name.strip_suffix(&[0]).unwrap_or(name)).into_owned()
 }
 
 /// Whether iptables' FORWARD drops what no rule accepts, as Docker sets it. No other table can accept it then.
@@ -169,7 +156,7 @@ pub fn forward_drops(family: Family) -> bool {
     let listed = connect().map(|mut connection| {
         connection.dump(GET_CHAIN, family.number(), |chain| {
             let is =
-                |kind, name| attribute(chain, kind).is_some_and(|found| text_of(found) == name);
+                |kind, name| attribute(chain, kind).is_some_and(|found| read_text(found) == name);
             let policy = attribute(chain, CHAIN_POLICY);
             drops |= is(NAME, "filter") && is(CHAIN_NAME, "FORWARD") && policy == Some(&[0; 4][..]);
         })
@@ -479,7 +466,7 @@ pub fn forget_clients(
 /// Removes the table with all that is in it. Says whether it was there.
 pub fn remove(family: Family, table: &str) -> Result<bool, ProxyError> {
     let mut connection = connect()?;
-    let messages = [(DELETE_TABLE, 0, named(table))];
+    let messages = [(DELETE_TABLE, 0, table_name(table))];
     match connection.transact(SUBSYSTEM, family.number(), &messages) {
         Ok(()) => Ok(true),
         // No such table; or a kernel without nftables, or without this family.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use skiff_host::netlink::{attribute, attributes, nest, put};
+use skiff_host::nftables;
 
 use crate::backend::nftables::element::{Element, Key, Value, Verdict};
 use crate::model::range::Range;
@@ -25,7 +26,6 @@ const DATA_VERDICT: u16 = 2;
 const VERDICT_CODE: u16 = 1;
 const VERDICT_CHAIN: u16 = 2;
 const LIST_ELEM: u16 = 1;
-const LIST_TABLE: u16 = 1;
 const LIST_SET: u16 = 2;
 const LIST_ELEMENTS: u16 = 3;
 
@@ -182,10 +182,7 @@ pub fn put_front(bytes: &mut Vec<u8>, front: &Front) {
 
 /// Names a map, as requests about its elements do.
 pub fn named(table: &str, map: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    put(&mut bytes, LIST_TABLE, &[table.as_bytes(), &[0]].concat());
-    put(&mut bytes, LIST_SET, &[map.as_bytes(), &[0]].concat());
-    bytes
+    [nftables::table_name(table), nftables::text(LIST_SET, map)].concat()
 }
 
 /// The attributes of a message that adds elements to a map, or removes them.

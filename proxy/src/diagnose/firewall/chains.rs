@@ -7,16 +7,15 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use skiff_host::netlink::{attribute, attributes, put};
+use skiff_host::netfilter::Connection;
+use skiff_host::netlink::{attribute, attributes};
+use skiff_host::nftables::{self, GET_CHAIN, GET_RULE};
 use skiff_host::program::Program;
 
 use super::iptables;
 use super::matcher::{Action, BaseChain, HOOKS, Hook};
-use crate::kernel::netfilter::Connection;
 use crate::model::settings::Family;
 
-const GET_CHAIN: u16 = 0x0a04;
-const GET_RULE: u16 = 0x0a07;
 /// NFPROTO_INET: tables for both families.
 const INET: u8 = 1;
 const TABLE: u16 = 1;
@@ -91,8 +90,7 @@ fn can_drop(base: &str, mut rules_of: impl FnMut(&str) -> io::Result<Rules>) -> 
 }
 
 fn text(attributes: &[u8], kind: u16) -> String {
-    let bytes = attribute(attributes, kind).unwrap_or_default();
-    String::from_utf8_lossy(bytes.strip_suffix(&[0]).unwrap_or(bytes)).into_owned()
+    nftables::read_text(attribute(attributes, kind).unwrap_or_default())
 }
 
 /// With the chains of iptables, where its variant `nf_tables` wrote them.
@@ -129,7 +127,7 @@ fn rules_of(
 ) -> io::Result<Rules> {
     let (mut asked, mut rules) = (Vec::new(), Rules::default());
     for (kind, name) in [(TABLE, table), (RULE_CHAIN, chain)] {
-        put(&mut asked, kind, &[name.as_bytes(), &[0]].concat());
+        asked.extend(nftables::text(kind, name));
     }
     connection.dump_of(GET_RULE, family, &asked, |rule| {
         let expressions = attribute(rule, RULE_EXPRESSIONS).unwrap_or_default();

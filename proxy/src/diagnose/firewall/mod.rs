@@ -13,18 +13,20 @@ mod plan;
 use std::collections::BTreeSet;
 use std::io;
 
-use super::cluster_dns;
-use crate::backend::nftables::exec::{self, SUBSYSTEM};
-use crate::backend::nftables::ruleset::TABLE;
-use crate::error::ProxyError;
-use crate::kernel::monitor::{Announcement, Monitor};
-use crate::model::settings::Family;
 use chains::Table;
 pub(crate) use matcher::Hook;
 pub use plan::{Finding, Node, Port, Uplink};
 use plan::{Firewall, Tool};
 use skiff_host::netlink::attribute;
+use skiff_host::nftables::SUBSYSTEM;
 use skiff_host::program::{Program, ProgramError};
+
+use super::cluster_dns;
+use crate::backend::nftables::exec;
+use crate::backend::nftables::ruleset::TABLE;
+use crate::error::ProxyError;
+use crate::kernel::monitor::{Announcement, Monitor};
+use crate::model::settings::Family;
 
 /// NFT_MSG_NEWGEN, which ends every transaction and names no table.
 const NEW_GENERATION: u16 = 0x0a0f;
@@ -164,8 +166,9 @@ fn read_nftables(family: &str, table: &str) -> Result<Firewall, FirewallError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skiff_host::netlink::plain;
+
+    use super::*;
 
     #[test]
     fn only_changes_to_the_rules_of_other_tables_concern_the_firewall() {

@@ -1,14 +1,13 @@
 //! What connection tracking knows of one connection. Source: linux/netfilter/nfnetlink_conntrack.h.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::{fmt, io};
 
+use skiff_host::netfilter::Connection;
 use skiff_host::netlink::{attribute, nested, plain};
 
 use crate::backend::nftables::wire::{put_address, read_address};
 use crate::kernel::conntrack::{DELETE, GET, TUPLE_ORIGINAL, TUPLE_REPLY};
-use crate::kernel::netfilter::Connection;
 use crate::model::Protocol;
 use crate::model::settings::Family;
 

@@ -9,15 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use skiff_host::netlink::{Message, Socket, attribute, messages, nest, protocols, put, subscribe};
+use skiff_host::netfilter::Connection;
+use skiff_host::netlink::{Message, Socket, attribute, messages, plain, protocols, subscribe};
+use skiff_host::nftables::{
+    self, BaseChain, Change, REGISTER, SUBSYSTEM, equals, expression, field, load_field, load_meta,
+    load_value, number,
+};
 use skiff_host::program::Program;
 use skiff_proto::model::TracedStep;
 
-use crate::backend::nftables::exec::SUBSYSTEM;
 use crate::backend::nftables::ruleset::{COUNTING, RECORD_DROP, TABLE as SERVICES, TRAFFIC};
 use crate::backend::nftables::wire::{put_address, read_address};
 use crate::kernel::monitor;
-use crate::kernel::netfilter::Connection;
 use crate::model::Protocol;
 use crate::model::settings::Family;
 
@@ -32,29 +35,16 @@ const DATAGRAM_BYTES: usize = 16 << 10;
 const MOST_MESSAGES: usize = 20_000;
 const MOST_STEPS: usize = 100;
 
-const NEW_TABLE: u8 = 0;
-const NEW_CHAIN: u8 = 3;
-const NEW_RULE: u8 = 6;
-const CREATE: u16 = 0x400;
-const APPEND: u16 = 0x800;
-const TABLE_FLAGS: u16 = 2;
-const OWNED: u32 = 0x2;
-const CHAIN_NAME: u16 = 3;
-const CHAIN_HOOK: u16 = 4;
-const CHAIN_TYPE: u16 = 7;
-const RULE_CHAIN: u16 = 2;
-const RULE_EXPRESSIONS: u16 = 4;
 /// Before connection tracking and everybody's rules.
 const PRIORITY: i32 = -350;
-const HOOKS: [(&str, u32); 2] = [("arriving", 0), ("leaving", 3)];
+const HOOKS: [(&str, i32); 2] = [("arriving", 0), ("leaving", 3)];
 
 const NETWORK_HEADER_ATTRIBUTE: u16 = 8;
 
-const REGISTER: u32 = 1;
-const NETWORK_HEADER: u32 = 1;
-const TRANSPORT_HEADER: u32 = 2;
-const META_TRACE: u32 = 12;
-const META_PROTOCOL: u32 = 16;
+const NETWORK_HEADER: i32 = 1;
+const TRANSPORT_HEADER: i32 = 2;
+const META_TRACE: i32 = 12;
+const META_PROTOCOL: i32 = 16;
 const SYN: u8 = 0x02;
 const DAY_SECONDS: u64 = 86_400;
 
@@ -181,8 +171,7 @@ struct Event {
 }
 
 fn text(attributes: &[u8], kind: u16) -> Option<String> {
-    let bytes = attribute(attributes, kind)?;
-    Some(String::from_utf8_lossy(bytes.strip_suffix(&[0]).unwrap_or(bytes)).into_owned())
+    attribute(attributes, kind).map(nftables::read_text)
 }
 
 fn word(attributes: &[u8], kind: u16) -> Option<u32> {
@@ -325,116 +314,61 @@ fn rule(line: &str) -> Option<(&str, u64)> {
 }
 
 /// What makes the kernel tell of one packet: a table that goes with its maker.
-fn rules(table: &str, protocol: Protocol, meant: Meant) -> Vec<(u8, u16, Vec<u8>)> {
-    let name = |bytes: &mut Vec<u8>, kind: u16, name: &str| {
-        put(bytes, kind, &[name.as_bytes(), &[0]].concat());
-    };
-    let mut owned = Vec::new();
-    name(&mut owned, 1, table);
-    put(&mut owned, TABLE_FLAGS, &OWNED.to_be_bytes());
-    let mut changes = vec![(NEW_TABLE, CREATE, owned)];
-    for (chain, hook) in HOOKS {
-        let mut attributes = Vec::new();
-        name(&mut attributes, 1, table);
-        name(&mut attributes, CHAIN_NAME, chain);
-        nest(&mut attributes, CHAIN_HOOK, |bytes| {
-            put(bytes, 1, &hook.to_be_bytes());
-            put(bytes, 2, &PRIORITY.to_be_bytes());
-        });
-        name(&mut attributes, CHAIN_TYPE, "filter");
-        changes.push((NEW_CHAIN, CREATE, attributes));
-        let mut attributes = Vec::new();
-        name(&mut attributes, 1, table);
-        name(&mut attributes, RULE_CHAIN, chain);
-        nest(&mut attributes, RULE_EXPRESSIONS, |bytes| {
-            expressions(bytes, protocol, meant);
-        });
-        changes.push((NEW_RULE, CREATE | APPEND, attributes));
+fn rules(table: &str, protocol: Protocol, meant: Meant) -> Vec<Change> {
+    let mut changes = vec![nftables::add_table_with_flags(table, nftables::TABLE_OWNED)];
+    for (name, hook) in HOOKS {
+        let chain = BaseChain { name, kind: "filter", hook, priority: PRIORITY };
+        changes.push(nftables::add_chain(table, chain));
+        changes.push(nftables::append_rule(table, name, &expressions(protocol, meant)));
     }
     changes
 }
 
-fn expressions(bytes: &mut Vec<u8>, protocol: Protocol, meant: Meant) {
-    load_meta(bytes, META_PROTOCOL);
-    compare(bytes, &[protocol.number()]);
+fn expressions(protocol: Protocol, meant: Meant) -> Vec<Vec<u8>> {
+    let mut list = vec![load_meta(META_PROTOCOL), equals(&[protocol.number()])];
     match meant {
-        Meant::Between(from, to) => between(bytes, from, to),
+        Meant::Between(from, to) => list.extend(between(from, to)),
         Meant::Marked(family) => {
             let (at, value) = marked(family);
-            load(bytes, NETWORK_HEADER, at, 1);
-            compare(bytes, &[value]);
+            list.push(has_bytes(NETWORK_HEADER, at as i32, &[value]));
         }
     }
     if protocol == Protocol::Tcp {
-        load(bytes, TRANSPORT_HEADER, 13, 1);
-        compare(bytes, &[SYN]);
+        list.push(has_bytes(TRANSPORT_HEADER, 13, &[SYN]));
     }
     // One packet: not those that the sender repeats when nobody answers.
-    expression(bytes, "limit", |bytes| {
-        put(bytes, 1, &1_u64.to_be_bytes());
-        put(bytes, 2, &DAY_SECONDS.to_be_bytes());
-        put(bytes, 3, &1_u32.to_be_bytes());
-    });
-    expression(bytes, "immediate", |bytes| {
-        put(bytes, 1, &REGISTER.to_be_bytes());
-        nest(bytes, 2, |bytes| put(bytes, 1, &[1]));
-    });
-    expression(bytes, "meta", |bytes| {
-        put(bytes, 2, &META_TRACE.to_be_bytes());
-        put(bytes, 3, &REGISTER.to_be_bytes());
-    });
+    let limit =
+        [plain(1, &1_u64.to_be_bytes()), plain(2, &DAY_SECONDS.to_be_bytes()), number(3, 1)];
+    list.push(expression("limit", &limit));
+    list.push(load_value(REGISTER, &[1]));
+    list.push(expression("meta", &[number(2, META_TRACE), number(3, REGISTER)]));
+    list
 }
 
-fn between(bytes: &mut Vec<u8>, from: SocketAddr, to: SocketAddr) {
+fn between(from: SocketAddr, to: SocketAddr) -> [Vec<u8>; 3] {
     let address = |address: IpAddr| {
         let mut bytes = Vec::new();
         put_address(&mut bytes, &address);
         bytes
     };
     let (source, destination) = if to.is_ipv4() { (12, 16) } else { (8, 24) };
-    for (header, offset, value) in [
-        (NETWORK_HEADER, source, address(from.ip())),
-        (NETWORK_HEADER, destination, address(to.ip())),
-        (TRANSPORT_HEADER, 0, [from.port().to_be_bytes(), to.port().to_be_bytes()].concat()),
-    ] {
-        load(bytes, header, offset, value.len());
-        compare(bytes, &value);
-    }
+    let ports = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();
+    [
+        has_bytes(NETWORK_HEADER, source, &address(from.ip())),
+        has_bytes(NETWORK_HEADER, destination, &address(to.ip())),
+        has_bytes(TRANSPORT_HEADER, 0, &ports),
+    ]
 }
 
-fn expression(bytes: &mut Vec<u8>, name: &str, data: impl FnOnce(&mut Vec<u8>)) {
-    nest(bytes, 1, |bytes| {
-        put(bytes, 1, &[name.as_bytes(), &[0]].concat());
-        nest(bytes, 2, data);
-    });
-}
-
-fn load_meta(bytes: &mut Vec<u8>, key: u32) {
-    expression(bytes, "meta", |bytes| {
-        put(bytes, 1, &REGISTER.to_be_bytes());
-        put(bytes, 2, &key.to_be_bytes());
-    });
-}
-
-fn load(bytes: &mut Vec<u8>, header: u32, offset: u32, length: usize) {
-    expression(bytes, "payload", |bytes| {
-        for (kind, value) in (1..).zip([REGISTER, header, offset, length as u32]) {
-            put(bytes, kind, &value.to_be_bytes());
-        }
-    });
-}
-
-fn compare(bytes: &mut Vec<u8>, value: &[u8]) {
-    const EQUAL: u32 = 0;
-    expression(bytes, "cmp", |bytes| {
-        put(bytes, 1, &REGISTER.to_be_bytes());
-        put(bytes, 2, &EQUAL.to_be_bytes());
-        nest(bytes, 3, |bytes| put(bytes, 1, value));
-    });
+/// The expressions that match a packet with `value` at this place.
+fn has_bytes(header: i32, offset: i32, value: &[u8]) -> Vec<u8> {
+    [load_field(field(header, offset, value.len() as i32)), equals(value)].concat()
 }
 
 #[cfg(test)]
 mod tests {
+    use skiff_host::netlink::put;
+
     use super::*;
 
     #[test]

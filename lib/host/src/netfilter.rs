@@ -6,7 +6,8 @@
 use std::io;
 
 use nix::sys::socket::{setsockopt, sockopt};
-use skiff_host::netlink::{self, NLM_F_ACK, NLMSG_ERROR, message, messages, protocols};
+
+use crate::netlink::{self, NLM_F_ACK, NLMSG_ERROR, message, messages, protocols};
 
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
