@@ -3,11 +3,12 @@
 use std::fs::{DirBuilder, File, Metadata};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
+use skiff_host::file::{Pending, Survives};
 use skiff_restic::FileInfo;
 
 use super::{Entry, Upload};
@@ -19,8 +20,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 
 /// Its file is locked while it is being written.
 struct Partial {
-    out: BufWriter<File>,
-    path: PathBuf,
+    out: BufWriter<Pending>,
     dir: PathBuf,
     name: String,
 }
@@ -39,14 +39,15 @@ fn create_private(dir: &Path) -> io::Result<()> {
 pub fn put(dir: &Path, path: &str, bytes: &[u8], may_replace: bool) -> io::Result<()> {
     let (mut partial, file) = (begin(dir, path)?, or_current(dir).join(path));
     partial.out.write_all(bytes).and_then(|()| partial.out.flush())?;
-    partial.out.get_ref().sync_all()?;
+    let pending = partial.out.get_ref();
+    pending.file().sync_all()?;
     create_private(skiff_host::file::parent(&file))?;
     let mut flags = RenameFlags::empty();
     flags.set(RenameFlags::NOREPLACE, !may_replace);
-    match rustix::fs::renameat_with(CWD, &partial.path, CWD, &file, flags) {
+    match rustix::fs::renameat_with(CWD, pending.path(), CWD, &file, flags) {
         // NFS does not have the flag.
         Err(Errno::INVAL) if file.exists() => Err(io::ErrorKind::AlreadyExists.into()),
-        Err(Errno::INVAL) => std::fs::rename(&partial.path, &file),
+        Err(Errno::INVAL) => std::fs::rename(pending.path(), &file),
         renamed => Ok(renamed?),
     }?;
     skiff_host::file::sync_entry(&file)
@@ -81,11 +82,11 @@ fn begin(dir: &Path, name: &str) -> io::Result<Partial> {
     remove_abandoned(&dir);
     let random = skiff_kit::tls::random_text(12).map_err(io::Error::other)?;
     let path = dir.join(format!("{PARTIAL_PREFIX}{random}"));
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+    let file = Pending::create(path, 0o600)?;
     // On a file system without locks, no file counts as abandoned.
-    let _ = file.lock();
+    let _ = file.file().lock();
     let out = BufWriter::with_capacity(BUFFER_BYTES, file);
-    Ok(Partial { out, path, dir, name: name.to_owned() })
+    Ok(Partial { out, dir, name: name.to_owned() })
 }
 
 /// Removes the partial files of processes that were killed. An empty one may be about to be locked.
@@ -114,22 +115,14 @@ impl Write for Partial {
 }
 
 impl Upload for Partial {
-    fn commit(mut self: Box<Self>) -> io::Result<()> {
-        self.out.flush()?;
-        self.out.get_ref().sync_all()?;
-        rename(&self.path, &self.dir, &self.name)
+    fn commit(self: Box<Self>) -> io::Result<()> {
+        self.out.into_inner()?.commit(&self.dir.join(&self.name), Survives::PowerCut)
     }
 }
 
 pub fn rename(file: &Path, dir: &Path, name: &str) -> io::Result<()> {
     std::fs::rename(file, dir.join(name))?;
     skiff_host::file::sync_entry(&dir.join(name))
-}
-
-impl Drop for Partial {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path);
-    }
 }
 
 pub fn open(dir: &Path, name: &str) -> io::Result<(Box<dyn Read + Send>, u64)> {

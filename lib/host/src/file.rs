@@ -16,20 +16,76 @@ pub enum Survives {
 /// Replaces the file at `path`, so that a reader sees either the old content or the new. Two writers
 /// of one path must not run at the same time. On Windows, `mode` is ignored.
 pub fn replace(path: &Path, content: &[u8], mode: u32, survives: Survives) -> io::Result<()> {
-    let temporary = temporary(path);
-    let write = || {
+    let mut file = Pending::create(temporary(path), mode)?;
+    file.write_all(content)?;
+    file.commit(path, survives)
+}
+
+/// A file that is written in pieces under a temporary name. Dropping it removes that name, so only
+/// [`Self::commit`] makes the file visible.
+#[derive(Debug)]
+pub struct Pending {
+    file: File,
+    name: TemporaryName,
+}
+
+#[derive(Debug)]
+struct TemporaryName {
+    path: PathBuf,
+    is_renamed: bool,
+}
+
+impl Pending {
+    /// `temporary` must be on the file system of the final name. A file that is there is replaced.
+    pub fn create(temporary: PathBuf, mode: u32) -> io::Result<Self> {
         // A leftover may have another mode, or be a link.
         remove(&temporary)?;
-        let mut file = create_new(&temporary, mode)?;
-        file.write_all(content)?;
+        Ok(Self {
+            file: create_new(&temporary, mode)?,
+            name: TemporaryName { path: temporary, is_renamed: false },
+        })
+    }
+
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// The temporary name.
+    pub fn path(&self) -> &Path {
+        &self.name.path
+    }
+
+    /// Gives the file the name `path`, in place of any file that has it.
+    pub fn commit(self, path: &Path, survives: Survives) -> io::Result<()> {
+        let Self { file, mut name } = self;
         if survives == Survives::PowerCut {
             file.sync_all()?;
         }
-        drop(file);
-        fs::rename(&temporary, path)
-    };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    if survives == Survives::PowerCut { sync_entry(path) } else { Ok(()) }
+        // Windows cannot rename an open file. Elsewhere, a lock on it must last until the rename.
+        let open = (!cfg!(windows)).then_some(file);
+        fs::rename(&name.path, path)?;
+        name.is_renamed = true;
+        drop(open);
+        if survives == Survives::PowerCut { sync_entry(path) } else { Ok(()) }
+    }
+}
+
+impl Write for Pending {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Drop for TemporaryName {
+    fn drop(&mut self) {
+        if !self.is_renamed {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
 }
 
 /// Where `replace` writes the new content: `.NAME.tmp`. A killed process may leave that file.
@@ -103,6 +159,24 @@ mod tests {
             [b"new".to_vec(), b"other".to_vec()].map(Some)
         );
         assert!(!leftover.exists() && !path.is_symlink());
+    }
+
+    #[test]
+    fn a_pending_file_appears_only_with_its_commit() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("a");
+        let begin = || {
+            let mut file = Pending::create(temporary(&path), 0o600).expect("creates");
+            file.write_all(b"part").expect("writes");
+            file
+        };
+        drop(begin());
+        assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 0);
+        let file = begin();
+        assert!(!path.exists());
+        file.commit(&path, Survives::PowerCut).expect("commits");
+        assert_eq!(fs::read(&path).expect("reads"), b"part");
+        assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 1);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //!
 //! | Module | Use it to |
 //! |---|---|
-//! | [`file`] | Replace a file atomically, with a stated durability |
+//! | [`file`] | Replace a file atomically, at once or in pieces, with a stated durability |
 //! | `tree` | Walk or delete a directory, without following a link or crossing a mount |
 //! | `limits` | Raise the limit of open files |
 //! | `disk` | Check that the disk of a directory is mounted, and flush it |

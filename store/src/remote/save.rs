@@ -4,13 +4,12 @@
 //! FILE.part, mode 0600 --> written, synced, read through again --> renamed to FILE
 //! ```
 
-use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use skiff_host::file::{Pending, Survives};
 use skiff_proto::grpc::etcdserverpb as pb;
 
 use super::Options;
@@ -61,13 +60,12 @@ pub fn save<'a>(
 
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
-        let part = Part(PathBuf::from(name));
+        let part = PathBuf::from(name);
         let fault = |operation| {
-            let path = part.0.clone();
+            let path = part.clone();
             move |source| SaveError::Io { operation, path, source }
         };
-        let _ = std::fs::remove_file(&part.0);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part.0);
+        let file = Pending::create(part.clone(), 0o600);
         let out = BufWriter::new(file.map_err(fault("create"))?);
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let started = BackupWriter::start(out, created, version, files);
@@ -95,22 +93,9 @@ pub fn save<'a>(
         }
         let out = writer.finish().map_err(fault("write"))?;
         let file = out.into_inner().map_err(|error| fault("write")(error.into_error()))?;
-        file.sync_all().map_err(fault("sync"))?;
-        let status = Store::snapshot_status(&part.0).map_err(useless)?;
-        std::fs::rename(&part.0, path).map_err(fault("rename"))?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))
-            .and_then(|folder| folder.sync_all())
-            .map_err(fault("sync the directory of"))?;
+        file.file().sync_all().map_err(fault("sync"))?;
+        let status = Store::snapshot_status(&part).map_err(useless)?;
+        file.commit(path, Survives::PowerCut).map_err(fault("rename"))?;
         Ok(Saved { status, may_be_stale: read == Read::Serializable })
     })
-}
-
-/// A file half written is of no use to anybody.
-struct Part(PathBuf);
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
 }

@@ -6,6 +6,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use skiff_host::file::{Pending, Survives};
+
 use super::spec::CLUSTER_MOUNT;
 use super::state::{Cluster, entries};
 
@@ -36,10 +38,10 @@ pub fn install(cluster: &Cluster, binary: &Path) -> io::Result<PathBuf> {
     let is_linked = own.exists()
         || [real].into_iter().chain(copies).any(|from| fs::hard_link(from, &own).is_ok());
     if !is_linked {
-        let partial = own.with_extension(std::process::id().to_string());
-        io::copy(&mut source, &mut File::create(&partial)?)?;
-        fs::set_permissions(&partial, fs::Permissions::from_mode(0o755))?;
-        fs::rename(partial, &own)?;
+        let copy = Pending::create(own.with_extension(std::process::id().to_string()), 0o755)?;
+        io::copy(&mut source, &mut copy.file())?;
+        copy.file().set_permissions(fs::Permissions::from_mode(0o755))?;
+        copy.commit(&own, Survives::Restart)?;
     }
     Ok(Path::new(CLUSTER_MOUNT).join(name))
 }
