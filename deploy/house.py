@@ -142,6 +142,16 @@ def arrows(packages):
                 yield f"{name} -> tokio: this crate is synchronous"
 
 
+def library_dependencies(packages: list[dict]) -> Iterator[str]:
+    """A crate in lib/ depends on no component except proto and client."""
+    groups = {p["name"]: pathlib.Path(p["manifest_path"]).relative_to(ROOT).parts[0] for p in packages}
+    for package in packages:
+        for dependency in package["dependencies"]:
+            is_allowed = groups.get(dependency["name"], "lib") in {"lib", "proto", "client"} or dependency["kind"] == "dev"
+            if groups[package["name"]] == "lib" and not is_allowed:
+                yield f"{package['name']} -> {dependency['name']}: a library may use no component except proto and client"
+
+
 def code(path):
     """The lines of a file without comments and without what is compiled for tests alone."""
     text = FOR_TESTS.sub(lambda item: "\n" * item.group(0).count("\n"), path.read_text())
@@ -375,6 +385,9 @@ def main():
     faults |= {*layering("tools/inspect"), *layering("apiserver"), *layering("cluster"), *layering("controllers"), *layering("ingress")}
     faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local"), *layering("lib/shim")}
     faults |= {*layering("proxy"), *layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
+    for crate in ["backup", "cni", "dns", "lib/archive", "lib/registry", "lib/volume"]:
+        faults |= {*layering(crate)}
+    faults |= {*library_dependencies(packages)}
     faults |= {*printed_commands(sources)}
     faults |= {*client_dependencies(), *client_sources(sources), *recursive_deletes(sources)}
     faults |= {*raw_sockets(sources)}

@@ -12,8 +12,7 @@ use std::io;
 use skiff_host::netlink::{nested, plain};
 use skiff_host::rtnetlink::Netlink;
 
-use crate::error::CniError;
-use crate::exec::kernel;
+use crate::error::{CniError, kernel};
 use crate::link;
 use crate::tc::{Filter, Hook, ROOT, TrafficControl};
 

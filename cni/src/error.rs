@@ -13,7 +13,7 @@ pub const NO_SHAPING: &str = "traffic shaping is not available";
 /// A failure of one command, in words for the person who reads the runtime's log.
 #[derive(Debug, thiserror::Error)]
 pub enum CniError {
-    #[error("CNI version {0:?} is not supported; supported: {list}", list = crate::request::SUPPORTED_VERSIONS.join(", "))]
+    #[error("CNI version {0:?} is not supported; supported: {list}", list = crate::version::SUPPORTED_VERSIONS.join(", "))]
     IncompatibleVersion(String),
     #[error("command {command} needs cniVersion {needed} or later, the configuration says {found}")]
     CommandTooNew { command: &'static str, needed: &'static str, found: String },
@@ -118,4 +118,10 @@ impl CniError {
             _ => Err(CniError::Several(errors)),
         }
     }
+}
+
+/// Names what failed around an error of the kernel.
+pub fn kernel(operation: &'static str, object: &str) -> impl FnOnce(std::io::Error) -> CniError {
+    let object = object.to_owned();
+    move |source| CniError::Kernel { operation, object, source }
 }

@@ -11,26 +11,17 @@ use skiff_host::netlink::ignore;
 use skiff_host::netns::within;
 use skiff_host::rtnetlink::{Address, Netlink, PairEnd};
 
-use crate::bandwidth;
 use crate::conf::{BridgeConf, DEFAULT_VLAN, Vlans};
-use crate::error::CniError;
+use crate::error::{CniError, kernel};
 use crate::masquerade::Masquerade;
-use crate::names;
-use crate::netns;
 use crate::plan::{Attachment, Link, Links, Operation, Space};
-use crate::source_check;
+use crate::{bandwidth, names, netns, source_check};
 
 /// Both namespaces of one ADD or CHECK.
 pub struct World {
     pub host: Netlink,
     pub container: Netlink,
     netns: File,
-}
-
-/// Names what failed around an error of the kernel.
-pub fn kernel(operation: &'static str, object: &str) -> impl FnOnce(io::Error) -> CniError {
-    let object = object.to_owned();
-    move |source| CniError::Kernel { operation, object, source }
 }
 
 /// A kernel may lack VLANs of bridges; its own words for that say nothing.

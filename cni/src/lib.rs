@@ -40,6 +40,7 @@ pub mod routing;
 mod source_check;
 pub mod tc;
 mod verb;
+pub mod version;
 
 use std::io::{Read, Write};
 use std::process::ExitCode;

@@ -108,6 +108,18 @@ pub fn parse_mac(text: &str) -> Option<[u8; 6]> {
     bytes.try_into().ok()
 }
 
+/// The longest name of a link.
+pub const LINK_NAME_BYTES: usize = 15;
+
+/// What the kernel takes as the name of a link.
+pub fn is_link_name(name: &str) -> bool {
+    !name.is_empty()
+        && name.len() <= LINK_NAME_BYTES
+        && name != "."
+        && name != ".."
+        && !name.contains(|c: char| c == '/' || c == ':' || c.is_whitespace() || c.is_control())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,8 +12,9 @@ pub use skiff_host::rtnetlink::{Link, LinkKind};
 
 use crate::addr::Cidr;
 use crate::bandwidth::Limit;
-use crate::conf::{BridgeConf, RouteConf, Vlans};
+use crate::conf::{BridgeConf, Vlans};
 use crate::error::CniError;
+use crate::ipam::RouteConf;
 use crate::ipam::lease::Lease;
 use crate::masquerade::Masquerade;
 use crate::names;

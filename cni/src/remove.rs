@@ -5,15 +5,12 @@ use std::path::Path;
 
 use skiff_host::rtnetlink::Netlink;
 
-use crate::error::CniError;
-use crate::exec::{delete_pair, kernel};
-use crate::hostport;
+use crate::error::{CniError, kernel};
+use crate::exec::delete_pair;
 use crate::ipam::lease::{self, LeaseStore};
-use crate::masquerade;
-use crate::names;
 use crate::plan::LinkKind;
-use crate::source_check;
 use crate::verb::gc::holders_of_links;
+use crate::{hostport, masquerade, names, source_check};
 
 /// What was found and removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

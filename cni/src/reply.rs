@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 
 use crate::addr::Cidr;
 use crate::conf::dns::Dns;
-use crate::conf::{RouteConf, read_routes};
+use crate::conf::read_routes;
 use crate::error::CniError;
 use crate::gojson::{Faults, Fields, Node};
+use crate::ipam::RouteConf;
 use crate::names::parse_mac;
-use crate::request::{SUPPORTED_VERSIONS, before_0_3};
+use crate::version::{SUPPORTED_VERSIONS, before_0_3};
 
 /// The result of an ADD.
 #[derive(Clone, Debug)]

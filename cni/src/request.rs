@@ -6,13 +6,10 @@
 
 use std::path::PathBuf;
 
-use crate::conf::is_link_name;
 use crate::error::CniError;
 use crate::gojson::{Faults, Fields, Node, cut};
-
-/// Versions of the specification this plugin answers in, the oldest first.
-pub const SUPPORTED_VERSIONS: [&str; 7] =
-    ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+use crate::names::is_link_name;
+use crate::version::SUPPORTED_VERSIONS;
 
 /// The version to answer errors in when the configuration did not name a usable one.
 pub const FALLBACK_VERSION: &str = "1.0.0";
@@ -78,11 +75,6 @@ pub fn named_version(document: &Node) -> Result<String, CniError> {
     let version = root.text("cniVersion", &mut faults).filter(|version| !version.is_empty());
     faults.into_result()?;
     Ok(version.unwrap_or(UNNAMED_VERSION).to_owned())
-}
-
-/// Whether a version has the old result, of one address a family.
-pub fn before_0_3(version: &str) -> bool {
-    matches!(version, "" | "0.1.0" | "0.2.0")
 }
 
 /// Reads a call from the environment and stdin.

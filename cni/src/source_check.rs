@@ -6,8 +6,7 @@
 use skiff_host::program::{Program, ProgramError};
 use skiff_host::rtnetlink::Netlink;
 
-use crate::error::CniError;
-use crate::exec::kernel;
+use crate::error::{CniError, kernel};
 use crate::names::{mac_text, source_check_table};
 
 /// Before everything else that looks at frames, as upstream's rules.

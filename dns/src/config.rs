@@ -8,7 +8,7 @@ use skiff_kit::cidr::{self, IpNet};
 use tokio::sync::watch;
 
 use crate::error::DnsError;
-use crate::failures::FailedLookups;
+use crate::failed_lookups::FailedLookups;
 use crate::wire::Name;
 
 /// More only wait for each other.

@@ -1,14 +1,11 @@
 //! The names that this node's pods could not resolve, for `skiff why`. They are only in memory.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
 use skiff_kit::fair;
 use skiff_proto::model::{FailedLookup, name_stem};
 
 use crate::directory::{Directory, Owner};
-use crate::resolver::Resolver;
 use crate::wire::Name;
 use crate::zone::{Node, What};
 
@@ -126,21 +123,6 @@ impl Failures {
             })
         })
         .collect()
-    }
-}
-
-/// Lets another component of the process read the failures of the running server.
-#[derive(Clone, Debug, Default)]
-pub struct FailedLookups(Arc<Mutex<Weak<Resolver>>>);
-
-impl FailedLookups {
-    pub(crate) fn attach(&self, resolver: &Arc<Resolver>) {
-        *self.0.lock() = Arc::downgrade(resolver);
-    }
-
-    pub fn list(&self, namespace: &str) -> Vec<FailedLookup> {
-        let resolver = self.0.lock().upgrade();
-        resolver.map(|resolver| resolver.failed_lookups(namespace)).unwrap_or_default()
     }
 }
 

@@ -23,6 +23,7 @@ pub mod config;
 pub mod directory;
 mod driver;
 pub mod error;
+mod failed_lookups;
 mod failures;
 pub mod forward;
 #[cfg(test)]
@@ -40,6 +41,6 @@ pub mod zone;
 
 pub use config::Config;
 pub use error::DnsError;
-pub use failures::FailedLookups;
+pub use failed_lookups::FailedLookups;
 pub use run::{resolver, run, serve};
 pub use server::Sockets;

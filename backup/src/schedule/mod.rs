@@ -28,7 +28,6 @@ use tokio::sync::watch;
 
 use self::changes::Digest;
 use self::deadline::Task;
-pub(crate) use self::plan::required_bytes;
 use self::plan::{Previous, START_DELAY_SECONDS};
 use crate::sealed::{self, Passphrase};
 use crate::snapshot::name::{Name, Reason};
@@ -419,7 +418,8 @@ fn check_space(dir: &Path, snapshot_bytes: u64) -> Result<(), ScheduleError> {
     let stat = dir.ancestors().find_map(|dir| nix::sys::statvfs::statvfs(dir).ok());
     let Some(stat) = stat.filter(|stat| stat.blocks() > 0) else { return Ok(()) };
     let free = stat.blocks_available() * stat.fragment_size();
-    let required = plan::required_bytes(snapshot_bytes, stat.blocks() * stat.fragment_size());
+    let required =
+        crate::target::required_bytes(snapshot_bytes, stat.blocks() * stat.fragment_size());
     if free >= required {
         return Ok(());
     }

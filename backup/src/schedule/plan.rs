@@ -18,7 +18,6 @@ pub const MAX_SNAPSHOT_SECONDS: i64 = 3600;
 pub const MAX_BACKUP_SECONDS: i64 = 6 * 3600;
 /// A shorter interval does not shorten the time limits any further.
 const MIN_INTERVAL_SECONDS: i64 = 60;
-const MAX_RESERVE_BYTES: u64 = 1 << 30;
 
 /// What is known at a start about the last snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,11 +76,6 @@ pub fn volume_timeout(schedule: &Schedule, slot: i64) -> Duration {
 /// Gives all servers the same times for `@every`.
 fn aligned(schedule: &Schedule, time: i64) -> i64 {
     if let Schedule::Every(seconds) = schedule { time - time.rem_euclid(*seconds) } else { time }
-}
-
-/// The free space that a snapshot needs. It leaves 5% of the file system or 1 GiB, whichever is less.
-pub fn required_bytes(snapshot_bytes: u64, total_bytes: u64) -> u64 {
-    snapshot_bytes + (total_bytes / 20).min(MAX_RESERVE_BYTES)
 }
 
 #[cfg(test)]

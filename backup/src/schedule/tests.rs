@@ -190,7 +190,7 @@ async fn the_backups_of_another_cluster_or_a_former_server_are_not_reported() {
 fn a_snapshot_that_would_fill_the_disk_is_not_started() {
     let dir = std::env::temp_dir().join("does/not/exist");
     assert!(matches!(check_space(&dir, u64::MAX / 2), Err(ScheduleError::NoSpace { .. })));
-    assert_eq!(plan::required_bytes(1, 200), 11);
+    assert_eq!(crate::target::required_bytes(1, 200), 11);
 }
 
 #[tokio::test]

@@ -62,9 +62,7 @@ pub fn check_space(dir: &Path, data_dir: &Path, bytes: usize) -> io::Result<()> 
     let is_shared = [device(data_dir), device(&data_dir.join("volumes"))].contains(&device(dir));
     let (reserve, why) = match is_shared {
         true => (total / 100 * RESERVE_PERCENT, "for the pods on this disk: use another disk"),
-        false => {
-            (crate::schedule::required_bytes(0, total), "to delete backups: delete older ones")
-        }
+        false => (super::required_bytes(0, total), "to delete backups: delete older ones"),
     };
     if free >= reserve + bytes as u64 {
         return Ok(());

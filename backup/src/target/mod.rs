@@ -243,3 +243,10 @@ impl Read for Reader {
         Ok(self.input.read(into).map_err(failed("read", &self.location))?)
     }
 }
+
+const MAX_RESERVE_BYTES: u64 = 1 << 30;
+
+/// The free space that a snapshot needs. It leaves 5% of the file system or 1 GiB, whichever is less.
+pub(crate) fn required_bytes(snapshot_bytes: u64, total_bytes: u64) -> u64 {
+    snapshot_bytes + (total_bytes / 20).min(MAX_RESERVE_BYTES)
+}

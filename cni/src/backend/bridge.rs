@@ -9,8 +9,7 @@ use skiff_host::rtnetlink::{Link, LinkKind, MAIN_TABLE, Netlink};
 use super::model::Node;
 use super::plan::{Change, link_changes};
 use crate::addr::Cidr;
-use crate::error::CniError;
-use crate::exec::kernel;
+use crate::error::{CniError, kernel};
 use crate::names::{POD_BRIDGE, POD_NETWORK, alias_owner, host_veth};
 
 #[derive(Debug)]

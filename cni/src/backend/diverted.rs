@@ -4,8 +4,7 @@ use skiff_host::rtnetlink::{MAIN_TABLE, Netlink};
 
 use super::exec;
 use crate::addr::{Cidr, previous};
-use crate::error::CniError;
-use crate::exec::kernel;
+use crate::error::{CniError, kernel};
 use crate::names::POD_BRIDGE;
 use crate::routing::{first_rule_priority, forwards_to};
 

@@ -9,8 +9,7 @@ use skiff_requirements::{Cause, Requirement, Unmet};
 
 use super::model::{Backend, Peer, VXLAN_LINK, WIREGUARD_LINK};
 use super::plan::{Change, Hop, State, default_mtu};
-use crate::error::CniError;
-use crate::exec::kernel;
+use crate::error::{CniError, kernel};
 use crate::names::{POD_BRIDGE, POD_NETWORK, stable_mac};
 
 /// Ethernet's, where the node's address is on none of its links, as behind a cloud's NAT.

@@ -7,24 +7,11 @@ use super::{DEFAULT_DATA_DIR, argument, parse_ip};
 use crate::addr::Cidr;
 use crate::gojson::{Faults, Fields, Node, cut};
 use crate::ipam::range::{Range, RangeSet};
-use crate::request::before_0_3;
+use crate::ipam::{IpamConf, RouteConf};
+use crate::version::before_0_3;
 
 /// The highest value of the kernel's unsigned 32 bits, for metrics and tables.
 const U32_MAX: i64 = u32::MAX as i64;
-
-/// A route inside the container. Without a gateway of its own it goes through the address's gateway.
-pub type RouteConf = skiff_host::rtnetlink::Route;
-
-/// What host-local reads.
-#[derive(Clone, Debug)]
-pub struct IpamConf {
-    pub data_dir: PathBuf,
-    pub sets: Vec<RangeSet>,
-    pub routes: Vec<RouteConf>,
-    /// Addresses the runtime asks for by `CNI_ARGS` IP=, `args.cni.ips` or the `ips` capability.
-    pub requested: Vec<IpAddr>,
-    pub resolv_conf: Option<PathBuf>,
-}
 
 struct RawRange {
     place: String,
@@ -237,10 +224,11 @@ fn check_requested(requested: &[IpAddr], sets: &[RangeSet], faults: &mut Faults)
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::conf::BridgeConf;
     use crate::error::CniError;
-    use serde_json::{Value, json};
 
     fn faults(ipam: Value, more: Value) -> Vec<String> {
         let mut value = json!({"cniVersion": "1.0.0", "name": "pods", "ipam": ipam});

@@ -13,15 +13,17 @@ mod vlan;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use dns::Dns;
+pub use ipam::read_routes;
+pub use vlan::{DEFAULT_VLAN, Vlans};
+
 use crate::addr::Cidr;
 use crate::bandwidth::Bandwidth;
 use crate::error::CniError;
 use crate::gojson::{Faults, Fields, Node, cut};
 use crate::hostport::PortMapping;
-use crate::names::parse_mac;
-use dns::Dns;
-pub use ipam::{IpamConf, RouteConf, read_routes};
-pub use vlan::{DEFAULT_VLAN, Vlans};
+use crate::ipam::IpamConf;
+use crate::names::{is_link_name, parse_mac};
 
 /// Where host-local keeps its leases unless `ipam.dataDir` says otherwise.
 pub const DEFAULT_DATA_DIR: &str = "/var/lib/cni/networks";
@@ -139,18 +141,6 @@ pub fn checks_sources(document: &Node) -> bool {
     Fields::of(document, "", &mut ignored).flag("macspoofchk", &mut ignored)
 }
 
-/// What the kernel takes as the name of a link.
-pub fn is_link_name(name: &str) -> bool {
-    !name.is_empty()
-        && name.len() <= LINK_NAME_BYTES
-        && name != "."
-        && name != ".."
-        && !name.contains(|c: char| c == '/' || c == ':' || c.is_whitespace() || c.is_control())
-}
-
-/// The longest name of a link.
-pub const LINK_NAME_BYTES: usize = 15;
-
 fn read_mtu(root: &Fields<'_>, faults: &mut Faults) -> u32 {
     match root.integer("mtu", faults) {
         None | Some(0) => 0,
@@ -204,8 +194,9 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{Value, json};
+
+    use super::*;
 
     fn read(value: Value) -> Result<BridgeConf, CniError> {
         BridgeConf::read(&Node::from(&value), &[])

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::LINK_NAME_BYTES;
 use crate::gojson::{Faults, Fields};
-use crate::names::vlan_gateway;
+use crate::names::{LINK_NAME_BYTES, vlan_gateway};
 
 /// 0 and 4095 are reserved by IEEE 802.1Q.
 const LAST_VLAN: i64 = 4094;

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{Flock, FlockArg};
 use skiff_host::file::{self, Survives};
 
-use crate::conf::IpamConf;
 use crate::error::CniError;
+use crate::ipam::IpamConf;
 use crate::ipam::range::Range;
 
 const LOCK_FILE: &str = "lock";

@@ -3,17 +3,18 @@
 use std::path::PathBuf;
 
 use crate::addr::Cidr;
+use crate::conf::BridgeConf;
 use crate::conf::dns::{self, Dns};
-use crate::conf::{BridgeConf, RouteConf};
-use crate::error::CniError;
-use crate::exec::{World, delete_pair, kernel};
+use crate::error::{CniError, kernel};
+use crate::exec::{World, delete_pair};
 use crate::hostport::{HostPorts, Mapped};
+use crate::ipam::RouteConf;
 use crate::ipam::lease::{Holder, Lease, LeaseStore};
-use crate::names;
 use crate::plan::{self, Attachment, Space};
 use crate::reply::{AddResult, ResultParts, build_result};
-use crate::request::{Request, before_0_3};
-use crate::source_check;
+use crate::request::Request;
+use crate::version::before_0_3;
+use crate::{names, source_check};
 
 pub fn add(request: &Request) -> Result<AddResult, CniError> {
     let conf = BridgeConf::read(&request.document, &request.args)?;

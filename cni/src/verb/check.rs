@@ -5,19 +5,17 @@ use std::net::IpAddr;
 use skiff_host::rtnetlink::MAIN_TABLE;
 
 use crate::addr::Cidr;
-use crate::bandwidth;
 use crate::conf::BridgeConf;
-use crate::error::CniError;
-use crate::exec::{World, kernel};
+use crate::error::{CniError, kernel};
+use crate::exec::World;
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
 use crate::ipam::range::Range;
 use crate::masquerade::Masquerade;
-use crate::names;
 use crate::plan::{Attachment, Link, LinkKind, Links, gateway_link};
 use crate::reply::{AddResult, read_previous};
 use crate::request::Request;
-use crate::source_check;
+use crate::{bandwidth, names, source_check};
 
 pub fn check(request: &Request) -> Result<(), CniError> {
     let conf = BridgeConf::read(&request.document, &request.args)?;

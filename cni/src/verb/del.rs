@@ -10,15 +10,13 @@ use skiff_host::rtnetlink::Netlink;
 
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, checks_sources, lease_data_dir};
-use crate::error::CniError;
-use crate::exec::{delete_pair, kernel};
+use crate::error::{CniError, kernel};
+use crate::exec::delete_pair;
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
-use crate::names;
-use crate::netns;
 use crate::plan::LinkKind;
 use crate::request::Request;
-use crate::source_check;
+use crate::{names, netns, source_check};
 
 pub fn del(request: &Request) -> Result<(), CniError> {
     let holder = Holder { container: request.container.clone(), ifname: request.ifname.clone() };

@@ -9,13 +9,12 @@ use skiff_host::rtnetlink::Netlink;
 
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, lease_data_dir};
-use crate::error::CniError;
-use crate::exec::{delete_pair, kernel};
+use crate::error::{CniError, kernel};
+use crate::exec::delete_pair;
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
-use crate::names;
 use crate::request::{Request, ValidAttachment, valid_attachments};
-use crate::source_check;
+use crate::{names, source_check};
 
 pub fn gc(request: &Request) -> Result<(), CniError> {
     let valid = valid_attachments(&request.document)?;

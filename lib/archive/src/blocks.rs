@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use crc32fast::Hasher;
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
-use crate::Error;
+use crate::error::Error;
 
 const MAGIC: &[u8; 8] = b"SKIFFVO1";
 const BLOCK_BYTES: usize = 256 << 10;

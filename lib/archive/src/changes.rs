@@ -1,5 +1,6 @@
 //! Finds out from change times which entries changed during a scan, and which cannot change unnoticed.
 
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -57,3 +58,6 @@ pub fn clean_mapped_pages(file: &File) -> io::Result<()> {
         _ => Err(io::Error::last_os_error()),
     }
 }
+
+/// By the inode of a copy: the stamp of its original, and whether that changed during the copy.
+pub type Originals = BTreeMap<u64, (Stamp, bool)>;

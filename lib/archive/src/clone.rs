@@ -1,6 +1,5 @@
 //! Copies a directory that pods may be changing, without an archive in between.
 
-use std::collections::BTreeMap;
 use std::ffi::{CStr, OsStr};
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -14,11 +13,13 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use crate::changes::Start;
+use crate::changes::{Originals, Start};
+use crate::descriptor::proc_path;
+use crate::error::Error;
+use crate::limits::{MAX_DEPTH, MAX_XATTR_BYTES};
 use crate::pack::{Tracking, next_data, pin_entry, reopen, walk, xattrs};
-use crate::sink::{Sink, Stamp, Version};
+use crate::sink::{Sink, Version};
 use crate::unpack::{create_directory, pin};
-use crate::{Error, MAX_DEPTH, MAX_XATTR_BYTES, proc_path};
 
 /// Creates the directory `to` with all that an archive of `from` would have. Files share their blocks
 /// if the file system has reflinks. The parent of `to` must be a staging directory, as for `unpack`.
@@ -30,9 +31,6 @@ pub fn clone_tree(from: &Path, to: &Path) -> Result<(), Error> {
 pub fn clone_tree_with(from: &Path, to: &Path, before_write: &dyn Fn(u64)) -> Result<(), Error> {
     clone(from, to, None, before_write).map(drop)
 }
-
-/// By the inode of a copy: the stamp of its original, and whether that changed during the copy.
-pub type Originals = BTreeMap<u64, (Stamp, bool)>;
 
 /// A copy of a directory that shares all of its data with the original, and so takes little time and space.
 pub struct Reflinked {

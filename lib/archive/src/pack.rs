@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{self, Dir, Mode, OFlags, ResolveFlags, SeekFrom};
 use rustix::io::Errno;
 
-use crate::changes::{Start, clean_mapped_pages};
-use crate::clone::Originals;
-use crate::sink::{self, Entry, Kind, Sink, Stamp, Time, Version};
-use crate::{
-    Error, MAX_ALL_XATTRS_BYTES, MAX_DEPTH, MAX_EXTENT_BYTES, MAX_XATTR_BYTES, encode, proc_path,
+use crate::changes::{Originals, Start, clean_mapped_pages};
+use crate::descriptor::proc_path;
+use crate::error::Error;
+use crate::limits::{
+    MAX_ALL_XATTRS_BYTES, MAX_DEPTH, MAX_EXTENT_BYTES, MAX_LINKED_FILES, MAX_XATTR_BYTES,
 };
+use crate::sink::{self, Entry, Kind, Sink, Stamp, Time, Version};
+use crate::stream::encode;
 
-/// Files of which some hard links have not been seen yet. Each takes about 60 bytes.
-pub const MAX_LINKED_FILES: usize = 1_000_000;
 const FILE_TYPE_BITS: u32 = 0o170000;
 /// The names of a directory are sorted in batches of this size, which keeps their order from one scan to the next.
 const SORTED_NAMES: usize = 20_000;

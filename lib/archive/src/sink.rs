@@ -7,7 +7,8 @@ use std::path::Path;
 
 use rustix::fs::FileType;
 
-use crate::{Error, MAX_DEPTH, MAX_NAME_BYTES, MAX_TARGET_BYTES, MAX_XATTR_BYTES};
+use crate::error::Error;
+use crate::limits::{MAX_DEPTH, MAX_NAME_BYTES, MAX_TARGET_BYTES, MAX_XATTR_BYTES};
 
 /// Receives a tree, depth first. The first entry is the root directory, which has no name.
 pub trait Sink {

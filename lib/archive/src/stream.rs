@@ -3,11 +3,11 @@
 use std::io::{Read, Write};
 
 use crate::blocks::{Reader, Writer};
-use crate::sink::{Entry, Kind, Metadata, Sink, Stamp, Time, Version};
-use crate::{
-    Error, MAX_ALL_XATTRS_BYTES, MAX_EXTENT_BYTES, MAX_NAME_BYTES, MAX_TARGET_BYTES,
-    MAX_XATTR_BYTES,
+use crate::error::Error;
+use crate::limits::{
+    MAX_ALL_XATTRS_BYTES, MAX_EXTENT_BYTES, MAX_NAME_BYTES, MAX_TARGET_BYTES, MAX_XATTR_BYTES,
 };
+use crate::sink::{Entry, Kind, Metadata, Sink, Stamp, Time, Version};
 
 const END: u8 = 0;
 const DIRECTORY: u8 = b'd';

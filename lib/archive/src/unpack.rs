@@ -15,9 +15,11 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use crate::descriptor::proc_path;
+use crate::error::Error;
 use crate::sink::{Entry, Kind, Metadata, Sink, Time};
+use crate::stream::decode;
 use crate::verify::{Content, Digest};
-use crate::{Error, decode, proc_path};
 
 /// A large file goes to the disk in steps of this size, so that the final sync is short.
 const WRITE_BACK_BYTES: u64 = 8 << 20;

@@ -14,8 +14,9 @@ use crc32fast::Hasher;
 use rustix::fs::{self, Advice, Mode, OFlags};
 use skiff_host::tree::{self, AtMount};
 
+use crate::error::Error;
+use crate::limits::MAX_EXTENT_BYTES;
 use crate::pack::next_data;
-use crate::{Error, MAX_EXTENT_BYTES};
 
 /// The disk reads this many files ahead, so that small files do not wait for it one by one.
 const PREFETCHED_FILES: usize = 64;

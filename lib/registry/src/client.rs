@@ -7,11 +7,11 @@ use bytes::Bytes;
 use http::{HeaderMap, Method};
 use tonic::Status;
 
-use super::manifest::{self, Descriptor, Document, DocumentError};
 use crate::config::Registries;
-use crate::endpoint::{Client, Fetch, HttpError, NOT_TLS};
+use crate::endpoint::{Client, Fetch};
+use crate::error::{HttpError, NOT_TLS};
 use crate::keyring::RegistryAuth;
-use crate::manifest::DOCUMENT_MAX_BYTES;
+use crate::manifest::{self, DOCUMENT_MAX_BYTES, Descriptor, Document, DocumentError};
 use crate::options::PullOptions;
 use crate::reference::Reference;
 use crate::retry;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use skiff_kit::bounded;
 use skiff_kit::text::{self, Format};
 
-use super::config::{ParseError, Registries, TlsSettings};
+use crate::config::{ParseError, Registries, TlsSettings};
 use crate::manifest::sha256;
 
 const MAX_FILE_BYTES: usize = 1 << 20;

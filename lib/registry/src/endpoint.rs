@@ -22,14 +22,13 @@ use skiff_kit::pki::Identity;
 use skiff_kit::tls::{bundle, unverified};
 use skiff_kit::{bounded, causes, dial};
 
-use super::challenge::{Challenge, refresh_form, token_url};
-use super::config::{Endpoint, Login, Registries, is_loopback};
-use super::{config_file, retry};
+use crate::challenge::{Challenge, refresh_form, token_url};
+use crate::config::{Endpoint, Login, Registries, is_loopback};
+use crate::error::{HttpError, NOT_TLS};
 use crate::keyring::{RegistryAuth, canonical_host};
 use crate::options::PullOptions;
+use crate::{config_file, retry};
 
-/// What rustls reports when a server answers in plain HTTP.
-pub const NOT_TLS: &str = "InvalidContentType";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same as containerd's limit for a manifest.
 const DOCUMENT_MAX_BYTES: usize = 4 << 20;
@@ -37,54 +36,6 @@ const ERROR_BODY_MAX_BYTES: usize = 64 << 10;
 /// How much of a registry's error message is reported.
 const MESSAGE_MAX_BYTES: usize = 1024;
 const USER_AGENT: &str = concat!("skiff/", env!("CARGO_PKG_VERSION"));
-
-/// URLs in these errors have no query, because a redirect's may contain a signature.
-#[derive(Debug, thiserror::Error)]
-pub enum HttpError {
-    #[error("{url}: {fault}")]
-    Url { url: String, fault: String },
-    #[error("TLS settings for {host}: {fault}")]
-    Tls { host: String, fault: String },
-    #[error("failed to do request: {method} \"{url}\": {fault}")]
-    Send { method: Method, url: String, fault: String, connected: bool },
-    #[error("{url}: the registry stalled for {timeout:?}")]
-    Stalled { url: String, timeout: Duration },
-    #[error("{url}: stopped after {MAX_REDIRECTS} redirects")]
-    Redirects { url: String },
-    #[error("unexpected status from {method} request to {url}: {status}{detail}")]
-    Status {
-        method: Method,
-        url: String,
-        status: StatusCode,
-        detail: String,
-        retry_after: Option<Duration>,
-    },
-    #[error("read the response from {url}: {fault}")]
-    Body { url: String, fault: String },
-    #[error("failed to fetch anonymous token or to log in at {url}: {fault}")]
-    Token { url: String, fault: String },
-}
-
-impl HttpError {
-    pub fn status(&self) -> Option<StatusCode> {
-        match self {
-            HttpError::Status { status, .. } => Some(*status),
-            _ => None,
-        }
-    }
-
-    /// True if there was no response. A server with a wrong certificate has responded.
-    pub fn is_unreachable(&self) -> bool {
-        let is_tls = |fault: &str| {
-            ["peer certificate", "fatal alert", NOT_TLS].iter().any(|w| fault.contains(w))
-        };
-        match self {
-            HttpError::Send { fault, .. } => !is_tls(fault),
-            HttpError::Stalled { .. } => true,
-            _ => false,
-        }
-    }
-}
 
 /// A request for a manifest or a blob.
 pub struct Fetch<'a> {

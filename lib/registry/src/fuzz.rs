@@ -1,6 +1,6 @@
 //! Fuzz targets for an image's name and manifest, and for a registry's `WWW-Authenticate` header.
 
-use super::challenge::{Challenge, token_url};
+use crate::challenge::{Challenge, token_url};
 use crate::manifest::{ConfigFile, Document, chain_ids, choose};
 use crate::reference::Reference;
 

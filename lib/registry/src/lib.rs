@@ -6,6 +6,7 @@ pub mod client;
 pub mod config;
 pub mod config_file;
 pub mod endpoint;
+pub mod error;
 #[cfg(test)]
 mod fuzz;
 pub mod keyring;

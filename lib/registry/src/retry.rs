@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, header};
 
-use crate::endpoint::HttpError;
+use crate::error::HttpError;
 
 /// The same as in containerd.
 pub const MAX_ATTEMPTS: u32 = 5;

@@ -10,11 +10,11 @@ use skiff_host::disk_usage::disk_usage;
 use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
 
-use super::directory::{checked_record, make_dir, mounted_folder, shared_mode};
-use super::folder_record::FolderRecord;
-use super::trash::{Trash, TrashError};
-use crate::Config;
+use crate::config::Config;
+use crate::directory::{checked_record, make_dir, mounted_folder, shared_mode};
 use crate::error::{DirectoryError, FolderError};
+use crate::folder_record::FolderRecord;
+use crate::trash::{Trash, TrashError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum CloneError {

@@ -9,10 +9,10 @@ use skiff_proto::ObjectReference;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{LOCAL, LOCAL_NODE, Location};
 
-use super::folder_record::FolderRecord;
-use super::node_path;
-use crate::Config;
+use crate::config::Config;
 use crate::error::{DirectoryError, FolderError};
+use crate::folder_record::FolderRecord;
+use crate::node_path;
 
 /// Whether it is a volume of `skiff-local`.
 pub fn is_local(volume: &PersistentVolume) -> bool {

@@ -13,7 +13,7 @@ use skiff_host::file::{self, sync_entry};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{FOLDER_MADE, Location, PROVISIONED_BY};
 
-use crate::Config;
+use crate::config::Config;
 use crate::error::ADOPT;
 
 /// The record of a volume's directory in a `nodePath`, where names are not unique on the node.

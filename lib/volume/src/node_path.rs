@@ -19,7 +19,7 @@ use skiff_host::file::{self, Survives};
 use skiff_kit::bounded;
 use skiff_proto::storage::{NODE_PATH_VOLUMES, OWNER_FILE};
 
-use crate::Config;
+use crate::config::Config;
 use crate::error::FolderError;
 
 const RECORD_FILE: &str = "node-paths";

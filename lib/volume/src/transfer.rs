@@ -11,11 +11,12 @@ use skiff_host::tree;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::STAGING_DIR;
 
+use crate::config::Config;
 use crate::error::FolderError;
 use crate::folder_record::FolderRecord;
 use crate::trash::{Trash, TrashError};
 use crate::users::VolumesInUse;
-use crate::{Config, directory, node_path};
+use crate::{directory, node_path};
 
 /// Its holder owns `STAGING_DIR`.
 static STAGING_LOCK: Mutex<()> = Mutex::new(());

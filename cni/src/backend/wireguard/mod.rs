@@ -12,8 +12,7 @@ use std::time::SystemTime;
 pub use key::{PrivateKey, PublicKey};
 
 use super::model::{Node, Peer, WIREGUARD_LINK, WIREGUARD_PORT};
-use crate::error::CniError;
-use crate::exec::kernel;
+use crate::error::{CniError, kernel};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {

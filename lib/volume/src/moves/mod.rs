@@ -35,12 +35,13 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::plan::{Record, Step};
-use super::transfer::{self, TransferError};
+use crate::config::Config;
+use crate::directory;
 use crate::error::FolderError;
 use crate::folder_record::FolderRecord;
+use crate::transfer::{self, TransferError};
 use crate::trash::{Trash, TrashError};
 use crate::users::{FENCE, VolumesInUse};
-use crate::{Config, directory};
 
 const MAX_ID_CHARS: usize = 64;
 /// A command that was just killed may still seem to be connected.

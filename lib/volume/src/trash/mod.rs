@@ -36,9 +36,8 @@ use skiff_proto::{ObjectMeta, Timestamp};
 use tokio::sync::Notify;
 
 use self::plan::{Candidate, Space};
-use super::{node_path, quota};
-use crate::Config;
-use crate::config::Resource;
+use crate::config::{Config, Resource};
+use crate::{node_path, quota};
 
 const ENTRY_FILE: &str = "entry.json";
 const DATA_DIR: &str = "data";
