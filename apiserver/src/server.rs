@@ -337,7 +337,7 @@ impl Faces {
                 panicked.tell("apiserver", asked.path());
                 let why =
                     format!("this request caused the API server to panic: {}", panicked.message);
-                refuse(Status::internal(why), grpc)
+                refuse(Status::panicked(why), grpc)
             }
         };
         if let Some(noted) = noted.as_ref().and_then(|noted| noted.get()) {

@@ -187,13 +187,15 @@ pub fn refused(status: Status) -> Failure {
 /// With what to look at.
 pub fn explain(servers: &str, error: &io::Error) -> String {
     use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+    /// Rust's standard library has no `ErrorKind` for this.
+    const LOOKUP_FAILED: &str = "lookup address";
     let mend = match error.kind() {
         ConnectionRefused => "check that `skiff server` is running there and listens on that port",
         TimedOut => "check that the host is up and that no firewall blocks this port",
         HostUnreachable | NetworkUnreachable => {
             "this host has no route to that address; check `ip route`"
         }
-        _ if error.to_string().contains("lookup address") => {
+        _ if error.to_string().contains(LOOKUP_FAILED) => {
             "the name does not resolve: use the server's IP address, or add the name to /etc/hosts"
         }
         _ => "check that this is the address of a skiff API server",

@@ -13,8 +13,8 @@ use skiff_client::cache::Entry;
 use skiff_client::{
     Api, DeleteOptions, Deleted, FieldValidation, ListOptions, Target, WriteOptions,
 };
+use skiff_proto::phrases::apiserver::is_namespace_terminating;
 use skiff_proto::resource::PODS;
-use skiff_proto::status::reason;
 use skiff_proto::{LabelSelector, Model, Object, ObjectKey, Resource, Selector, Status};
 
 /// What kept a reconcile from finishing. It is tried again.
@@ -81,16 +81,8 @@ impl Failure {
 
     /// Creating in a namespace that is going away fails for good.
     pub fn is_namespace_terminating(&self) -> bool {
-        self.status().is_some_and(namespace_terminating)
+        self.status().is_some_and(is_namespace_terminating)
     }
-}
-
-fn namespace_terminating(status: &Status) -> bool {
-    let cause = status
-        .details
-        .as_ref()
-        .is_some_and(|d| d.causes.iter().any(|c| c.reason == "NamespaceTerminating"));
-    cause || status.is(reason::FORBIDDEN) && status.message.contains("is being terminated")
 }
 
 /// An error with its sources in one line.

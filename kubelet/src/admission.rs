@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use skiff_proto::Quantity;
 use skiff_proto::allocation::{DEFERRED, INFEASIBLE};
 use skiff_proto::model::{NodeSelectorTerm, Pod, PodSpec};
+use skiff_proto::phrases::kubelet::REJECTED;
 use skiff_proto::placement::NodeTerm;
 use tokio::sync::Notify;
 
@@ -155,9 +156,6 @@ impl State {
         self.deferred.iter().for_each(|(_, wake)| wake.notify_one());
     }
 }
-
-/// Upstream begins so what it says of a pod that it refuses.
-const REJECTED: &str = "Pod was rejected: ";
 
 /// What a node counts of its processor time and memory.
 const COUNTED: [(&str, Read); 2] = [("cpu", Quantity::milli), ("memory", Quantity::value)];

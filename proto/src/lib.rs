@@ -19,6 +19,7 @@ pub mod model;
 pub mod names;
 pub mod node;
 pub mod object;
+pub mod phrases;
 pub mod placement;
 pub mod policy_rules;
 pub mod quantity;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::phrases;
 use crate::resource::Resource;
 
 /// A failed request. `code` is the HTTP code that upstream gives the `reason`.
@@ -81,9 +82,30 @@ pub mod reason {
     pub const TIMEOUT: (&str, u16) = ("Timeout", 504);
 }
 
+/// Reasons of a [`Cause`].
+pub mod cause {
+    pub const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
+    /// The request made the API server panic.
+    pub const PANIC: &str = "Panic";
+}
+
 impl Status {
     pub fn new((reason, code): (&str, u16), message: impl Into<String>) -> Self {
         Self { reason: reason.into(), code, message: message.into(), ..Self::default() }
+    }
+
+    /// The error of a request whose handler panicked.
+    pub fn panicked(why: impl fmt::Display) -> Self {
+        let mut status = Self::internal(why);
+        let message = status.message.clone();
+        let panic = Cause { reason: cause::PANIC.into(), message, ..Cause::default() };
+        status.details.get_or_insert_default().causes.push(panic);
+        status
+    }
+
+    pub fn has_cause(&self, reason: &str) -> bool {
+        let mut causes = self.details.iter().flat_map(|details| &details.causes);
+        causes.any(|cause| cause.reason == reason)
     }
 
     /// Of a path, a kind or a subresource. Clients look into the details even when they are empty.
@@ -215,7 +237,7 @@ impl From<Status> for tonic::Status {
             (429, _) => Code::ResourceExhausted,
             (400..500, _) => Code::InvalidArgument,
             // Kubernetes answers a server-side apply that does not fit the schema with a 500.
-            (500, "") if status.message.starts_with("failed to create typed patch object") => {
+            (500, "") if status.message.starts_with(phrases::apiserver::INVALID_APPLY) => {
                 Code::InvalidArgument
             }
             (503, _) => Code::Unavailable,
@@ -242,14 +264,12 @@ impl From<tonic::Status> for Status {
         }
         // No trailer: the transport failed, or the server is not ours.
         let kind = match wire.code() {
-            // What tonic says, on either side, of a message over its limit.
             tonic::Code::OutOfRange | tonic::Code::ResourceExhausted
-                if wire.message().contains("message length too large") =>
+                if phrases::tonic::is_too_large(wire.message()) =>
             {
                 reason::REQUEST_ENTITY_TOO_LARGE
             }
-            // The connection broke, or the server left it in good order.
-            tonic::Code::Internal if wire.message().starts_with("h2 protocol error") => {
+            tonic::Code::Internal if phrases::tonic::is_connection_lost(wire.message()) => {
                 reason::SERVICE_UNAVAILABLE
             }
             tonic::Code::Unauthenticated => reason::UNAUTHORIZED,
@@ -280,7 +300,7 @@ pub fn with_causes(text: &str, cause: Option<&(dyn std::error::Error + 'static)>
         }
     }
     if said.len() > 1 {
-        said.retain(|part| part != "transport error");
+        said.retain(|part| part != phrases::tonic::TRANSPORT_ERROR);
     }
     said.join(": ")
 }

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use skiff_proto::status::cause;
 use skiff_proto::{Object, Status};
 
 use super::Log;
@@ -24,8 +25,6 @@ const TRUNCATED: &str = "audit.k8s.io/truncated";
 /// A webhook's patch holds parts of the object, which may be a Secret.
 const WEBHOOK_PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 const PROTOCOL: &str = "skiff.io/protocol";
-/// How the error of a request begins after a panic was caught.
-const PANIC_MESSAGE: &str = "Internal error occurred: this request caused the API server to panic";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
@@ -171,7 +170,7 @@ impl Record {
             status["code"] = code.into();
         }
         state.read_body();
-        let stage = if failure.is_some_and(|status| status.message.starts_with(PANIC_MESSAGE)) {
+        let stage = if failure.is_some_and(|status| status.has_cause(cause::PANIC)) {
             Stage::Panic
         } else if state.user.is_none() || state.is_long_running {
             // As in kube-apiserver, this is the only stage of a failed authentication.

@@ -16,6 +16,7 @@ use skiff_client::{
 use skiff_kit::fair::{Slot, Slots};
 use skiff_proto::grpc::node;
 use skiff_proto::model::{ContainerStatus, Node, Pod};
+use skiff_proto::phrases::apiserver::DIAL_FAILED;
 use skiff_proto::resource::{NODES, PODS};
 use skiff_proto::{Object, Status};
 use tonic::transport::Channel;
@@ -342,7 +343,7 @@ pub(super) fn backend<E: Into<Status>>(node: &str) -> impl Fn(E) -> Status + use
 
 /// Begins with upstream's words.
 fn unreached(node: &str, why: &str) -> Status {
-    Status::internal(format!("error dialing backend: the kubelet of node {node}: {why}"))
+    Status::internal(format!("{DIAL_FAILED}: the kubelet of node {node}: {why}"))
 }
 
 /// Where the node's kubelet listens.

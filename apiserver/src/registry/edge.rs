@@ -56,7 +56,7 @@ impl fmt::Display for About<'_> {
 /// What the client is told. The place in the source is for the log alone.
 fn failed(verb: &str, target: &Target, panicked: &Panicked) -> Status {
     panicked.tell("apiserver", format_args!("{verb} {}", About(target)));
-    Status::internal(format!(
+    Status::panicked(format!(
         "this request caused the API server to panic ({verb} {}: {}); its log has the details",
         About(target),
         panicked.message

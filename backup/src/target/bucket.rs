@@ -151,7 +151,7 @@ impl Bucket {
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
         let object = match connection.run(connection.store.get_opts(&path, options)) {
             // No range of an empty file is valid.
-            Err(error) if error.to_string().contains("InvalidRange") => {
+            Err(error) if has_code(&error, "InvalidRange") => {
                 return Ok((Box::new(io::empty()), 0));
             }
             object => object?,
@@ -168,7 +168,7 @@ impl Bucket {
         let (connection, path) = (self.connect()?, self.path(name)?);
         let mode = if may_replace { PutMode::Overwrite } else { PutMode::Create };
         match connection.run(connection.store.put_opts(&path, bytes.clone().into(), mode.into())) {
-            Err(error) if !may_replace && error.to_string().contains("NotImplemented") => {
+            Err(error) if !may_replace && has_code(&error, "NotImplemented") => {
                 self.put(name, bytes, true)
             }
             written => written.map(drop),
@@ -242,8 +242,22 @@ impl Bucket {
             | object_store::Error::Unauthenticated { .. } => io::ErrorKind::PermissionDenied,
             _ => io::ErrorKind::Other,
         };
-        io::Error::new(kind, format!("{}: {text}", self.endpoint))
+        let code = element("Code").map(str::to_owned);
+        io::Error::new(kind, S3Error { code, message: format!("{}: {text}", self.endpoint) })
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct S3Error {
+    /// From S3's error document, if the response had one.
+    code: Option<String>,
+    message: String,
+}
+
+fn has_code(error: &io::Error, code: &str) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<S3Error>());
+    inner.is_some_and(|inner| inner.code.as_deref() == Some(code))
 }
 
 impl Connection {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use skiff_proto::model::{Pod, PodMetrics, VerticalPodAutoscalerCheckpointStatus};
+use skiff_proto::phrases::kubelet::memory_at_eviction;
 use skiff_proto::{Quantity, Timestamp};
 
 use super::histogram::{CPU, Histogram, MEMORY};
@@ -81,10 +82,8 @@ impl History {
 
 /// The bytes that a container used, if the kubelet evicted its pod because of them.
 fn usage_at_eviction(pod: &Pod, container: &str) -> Option<i64> {
-    let (_, rest) = pod.status.message.split_once(&format!("Container {container} was using "))?;
-    let (used, rest) = rest.split_once(',')?;
-    let is_memory = pod.status.reason == "Evicted" && rest.contains("consumption of memory");
-    Quantity::parse(used).filter(|_| is_memory).map(|used| used.value())
+    let used = memory_at_eviction(&pod.status.message, container)?;
+    Quantity::parse(used).filter(|_| pod.status.reason == "Evicted").map(|used| used.value())
 }
 
 #[derive(Debug, Clone)]

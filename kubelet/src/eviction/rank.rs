@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use skiff_proto::Quantity;
 use skiff_proto::model::Pod;
+use skiff_proto::phrases::kubelet::NODE_LOW;
 
 use super::tracker::Breach;
 use crate::config::eviction::Resource;
 use crate::pod::reference::find_container;
-use crate::pod::resources::request;
-use crate::pod::resources::total;
-use crate::pod::termination::NODE_LOW;
+use crate::pod::resources::{request, total};
 
 /// A running pod, and how much it uses of the scarce resource.
 pub struct Candidate {

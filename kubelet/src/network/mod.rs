@@ -22,6 +22,7 @@ use std::path::PathBuf;
 use async_trait::async_trait;
 use serde_json::Value;
 use skiff_kit::cidr::Cidr;
+use skiff_proto::phrases::kubelet::NO_CNI_CONFIG;
 use tokio::sync::watch::Receiver;
 
 pub use self::attached::Attached;
@@ -272,7 +273,7 @@ impl Network for Cni {
     fn not_ready(&self) -> Option<String> {
         let conf = match conf::load(&self.config.conf_dir) {
             Ok(conf) => conf,
-            Err(why) => return Some(format!("cni config uninitialized: {why}")),
+            Err(why) => return Some(format!("{NO_CNI_CONFIG}: {why}")),
         };
         let missing = self.missing_plugin(&conf).map(|missing| missing.to_string());
         missing.or_else(|| self.rules_error.as_ref()?.current())

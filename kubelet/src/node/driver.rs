@@ -13,6 +13,7 @@ use skiff_kit::cidr::Cidr;
 use skiff_kit::edge;
 use skiff_proto::model::{INGRESS_PORTS, MACHINE_KEY, Node, NodeStatus};
 use skiff_proto::node::conditions::{COMPONENT_FAILING, DNS_UNAVAILABLE, POLICY_UNAVAILABLE};
+use skiff_proto::phrases::kubelet::{CANNOT_START, NOT_TESTED, RUNTIME_DOWN};
 use skiff_proto::{Status, resource};
 use skiff_volume::trash::Trash;
 use tokio::sync::watch;
@@ -76,6 +77,7 @@ pub struct Driver {
 
 /// True for an error that a pod can cause. A pressure condition reports it, and eviction ends it.
 fn is_shortage(error: &str) -> bool {
+    // containerd and the OCI runtimes pass on an errno only as the text of Go or the C library.
     let errors = [
         "no space left",
         "disk quota exceeded",
@@ -236,7 +238,7 @@ impl Driver {
         let _ = tokio::time::timeout(LOOK, self.health.clone().wait_for(Option::is_some)).await;
         let health = self.health.borrow().clone();
         let has_result = health.is_some();
-        let health = health.unwrap_or_else(|| Err("the test container has not started yet".into()));
+        let health = health.unwrap_or_else(|| Err(NOT_TESTED.into()));
         let pressure = self.deps.pressure.current();
         let failure = health.err().filter(|why| pressure.is_empty() || !is_shortage(why));
         self.publish_runtime_failure(failure.clone().filter(|_| has_result));
@@ -245,13 +247,11 @@ impl Driver {
         let network_failure = host.network_failure().or_else(|| self.deps.network.not_ready());
         let not_ready = match (&version, network_failure) {
             _ if self.deps.config.shutdown.has_begun() => Some("node is shutting down".to_owned()),
-            (Err(why), _) => Some(format!("container runtime is down: {why}")),
+            (Err(why), _) => Some(format!("{RUNTIME_DOWN}: {why}")),
             (Ok(_), Some(why)) if failure.is_none() => Some(format!(
                 "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{why}"
             )),
-            (Ok(_), _) => {
-                failure.map(|why| format!("container runtime cannot start containers: {why}"))
-            }
+            (Ok(_), _) => failure.map(|why| format!("{CANNOT_START}: {why}")),
         };
         let known = &self.written.node_info.container_runtime_version;
         let problems = self.deps.config.problems.borrow().clone();

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use skiff_proto::model::{Container, Pod};
+use skiff_proto::phrases::kubelet::NODE_LOW;
 
 use super::plan::{Kill, KillPod, is_sidecar};
 use super::source::is_static;
@@ -12,8 +13,6 @@ use super::status::Waiting;
 /// The reasons in the status of a pod that was evicted, or stopped for a node shutdown.
 pub const EVICTED: &str = "Evicted";
 pub const TERMINATED: &str = "Terminated";
-/// Starts the message of an eviction under node pressure.
-pub const NODE_LOW: &str = "The node was low on resource";
 /// Upstream's grace period for a pod beyond a hard limit.
 pub const IMMEDIATE_GRACE: Duration = Duration::from_secs(1);
 /// The least time between the stop signal and SIGKILL.

@@ -9,6 +9,7 @@ use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::clock::{Steps, Stopwatch};
 use skiff_proto::model::Pod;
+use skiff_proto::phrases::kubelet::REJECTED;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -296,7 +297,7 @@ impl Worker {
         observed: &Observed,
     ) -> Result<(), SyncError> {
         let reject = |why: Waiting| {
-            let text = why.message.trim_start_matches("Pod was rejected: ");
+            let text = why.message.trim_start_matches(REJECTED);
             self.deps.recorder.warning(&about_pod(pod), &why.reason, text);
             self.state().failed = Some(why);
         };

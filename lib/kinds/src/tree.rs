@@ -218,7 +218,7 @@ where
         ));
     }
     let mut documents = read.map_err(|error| match yaml_error(&error, text) {
-        // As go-yaml has it.
+        // Replaces serde-saphyr's text for its limits with that of go-yaml.
         text if text.contains("RecordedAnchorEvents") => {
             "yaml: document contains excessive aliasing".to_owned()
         }

@@ -5,6 +5,7 @@ mod algorithms;
 pub mod bundle;
 mod expiry;
 pub mod live;
+pub mod phrases;
 pub mod trust;
 pub mod unverified;
 pub mod verifier;

@@ -9,6 +9,8 @@ use liblzma::stream::{CONCATENATED, Stream};
 pub const STORED_BLOB_PREFIX: &str = "skiff-stored:";
 /// Enough for every compression level of zstd and xz, and for `zstd --long`.
 const MAX_WINDOW_BYTES: u64 = 128 << 20;
+/// The zstd and xz decoders report a larger window only as text.
+const WINDOW_ERRORS: [&str; 2] = ["too much memory", "memory limit"];
 /// What the xz decoder needs in addition to its window.
 const XZ_STATE_BYTES: u64 = 1 << 20;
 const BUFFER_BYTES: usize = 128 << 10;
@@ -83,8 +85,7 @@ impl Read for TarStream<'_> {
                 _ if error.kind() == io::ErrorKind::UnexpectedEof => {
                     "the archive is truncated".into()
                 }
-                // The zstd crate reports this only as text.
-                why if why.contains("too much memory") || why.contains("memory limit") => format!(
+                why if WINDOW_ERRORS.iter().any(|phrase| why.contains(phrase)) => format!(
                     "the compression window exceeds {} MiB: decompress the archive first",
                     MAX_WINDOW_BYTES >> 20
                 ),

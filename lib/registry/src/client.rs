@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
+use skiff_kit::tls::phrases::TlsFailure;
 use tonic::Status;
 
 use crate::config::Registries;
 use crate::endpoint::{Client, Fetch};
-use crate::error::{HttpError, NOT_TLS};
+use crate::error::HttpError;
 use crate::keyring::RegistryAuth;
 use crate::manifest::{self, DOCUMENT_MAX_BYTES, Descriptor, Document, DocumentError};
 use crate::options::PullOptions;
@@ -95,7 +96,7 @@ impl Failures {
         // Do not advise plain HTTP if it is configured and has just been tried.
         let plain = endpoint.replacen("https://", "http://", 1);
         let was_tried = self.0.iter().any(|(earlier, _)| *earlier == plain);
-        if !(was_tried && error.to_string().contains(NOT_TLS)) {
+        if !(was_tried && TlsFailure::find(&error.to_string()) == Some(TlsFailure::NotTls)) {
             self.0.push((endpoint, error));
         }
     }

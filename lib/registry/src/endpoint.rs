@@ -19,12 +19,13 @@ use skiff_kit::http::{
     resolve_redirect,
 };
 use skiff_kit::pki::Identity;
+use skiff_kit::tls::phrases::TlsFailure;
 use skiff_kit::tls::{bundle, unverified};
 use skiff_kit::{bounded, causes, dial};
 
 use crate::challenge::{Challenge, refresh_form, token_url};
 use crate::config::{Endpoint, Login, Registries, is_loopback};
-use crate::error::{HttpError, NOT_TLS};
+use crate::error::HttpError;
 use crate::keyring::{RegistryAuth, canonical_host};
 use crate::options::PullOptions;
 use crate::{config_file, retry};
@@ -271,14 +272,16 @@ impl<'a> Client<'a> {
     fn hint(&self, cause: &str) -> String {
         let (host, file) = (&self.endpoint.base.host, self.options.registries_file.display());
         let registry = self.endpoint.mirror_of.as_ref().unwrap_or(host);
-        let has = |text| cause.contains(text);
-        if has(NOT_TLS) {
+        /// The response of Go's HTTP server to a request without TLS.
+        const NEEDS_TLS: &str = "HTTP request to an HTTPS server";
+        let failure = TlsFailure::find(cause);
+        if failure == Some(TlsFailure::NotTls) {
             format!(
                 " (server gave HTTP response to HTTPS client: to use plain HTTP, add \"http://{host}\" to mirrors.\"{registry}\".endpoint in {file})"
             )
-        } else if has("UnknownIssuer") || has("HTTP request to an HTTPS server") {
+        } else if failure == Some(TlsFailure::UnknownIssuer) || cause.contains(NEEDS_TLS) {
             format!(" (to trust its certificate, set configs.\"{host}\".tls.ca_file in {file})")
-        } else if has("CertificateRequired") || has("BadCertificate") {
+        } else if failure == Some(TlsFailure::ClientCertificate) {
             format!(" (check configs.\"{host}\".tls.cert_file and key_file in {file})")
         } else {
             String::new()

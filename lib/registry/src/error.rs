@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 use skiff_kit::http::MAX_REDIRECTS;
-
-/// What rustls reports when a server answers in plain HTTP.
-pub const NOT_TLS: &str = "InvalidContentType";
+use skiff_kit::tls::phrases::TlsFailure;
 
 /// URLs in these errors have no query, because a redirect's may contain a signature.
 #[derive(Debug, thiserror::Error)]
@@ -45,11 +43,8 @@ impl HttpError {
 
     /// True if there was no response. A server with a wrong certificate has responded.
     pub fn is_unreachable(&self) -> bool {
-        let is_tls = |fault: &str| {
-            ["peer certificate", "fatal alert", NOT_TLS].iter().any(|w| fault.contains(w))
-        };
         match self {
-            HttpError::Send { fault, .. } => !is_tls(fault),
+            HttpError::Send { fault, .. } => TlsFailure::find(fault).is_none(),
             HttpError::Stalled { .. } => true,
             _ => false,
         }

@@ -100,10 +100,12 @@ impl OciRuntime {
 
     /// Kills and removes the container. It is not an error if there is none.
     pub async fn delete(&self) -> Result<()> {
+        /// runc and crun have no exit code for this.
+        const NO_CONTAINER: &str = "does not exist";
         match self.run(&["delete", "--force", &self.id]).await {
             // A pod must remain deletable after its runtime is uninstalled.
             Err(error) if error.code == Code::FailedPrecondition => {}
-            Err(error) if !error.message.contains("does not exist") => return Err(error),
+            Err(error) if !error.message.contains(NO_CONTAINER) => return Err(error),
             _ => _ = fs::remove_file(self.path(OPTIONS_FILE)),
         }
         Ok(())

@@ -55,7 +55,7 @@ pub fn judge(status: &Status) -> Verdict {
         return Verdict::Lost;
     }
     match status.code() {
-        Code::Unavailable if status.message() == "etcdserver: no leader" => Verdict::Elsewhere,
+        Code::Unavailable if status.message() == super::error::NO_LEADER => Verdict::Elsewhere,
         // A member that stops, a leader that went, a proxy between: it may have been done.
         Code::Unavailable | Code::Cancelled => Verdict::Lost,
         _ => Verdict::Answer,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::causes;
 use skiff_kit::tls::Trust;
+use skiff_kit::tls::phrases::TlsFailure;
 use skiff_proto::grpc::etcdserverpb as pb;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -368,18 +369,16 @@ fn reason(error: &(dyn Error + 'static)) -> String {
 /// Which flag a refusal of TLS is about.
 fn hint(reason: &str, flags: &Flags) -> String {
     let ca = flags.ca;
-    if reason.contains("invalid peer certificate") {
-        format!(
+    match TlsFailure::find(reason) {
+        Some(TlsFailure::UnknownIssuer | TlsFailure::BadSignature | TlsFailure::InvalidCertificate) => format!(
             "the datastore's certificate is not signed by {ca}, or is not valid for this host name ({reason})"
-        )
-    } else if reason.contains("received fatal alert") || reason.contains("certificate required") {
-        refused(flags, reason)
-    } else if reason.contains("InvalidContentType") || reason.contains("corrupt message") {
-        format!("the endpoint does not use TLS: try http:// instead of https:// ({reason})")
-    } else if reason.contains("etcdserver: user name is empty") {
-        "the datastore requires a user name and password: configure it for client certificate authentication".to_owned()
-    } else {
-        reason.to_owned()
+        ),
+        Some(TlsFailure::ClientCertificate | TlsFailure::NoApplicationProtocol | TlsFailure::Alert) => refused(flags, reason),
+        Some(TlsFailure::NotTls) => format!("the endpoint does not use TLS: try http:// instead of https:// ({reason})"),
+        None if reason.contains(super::error::NO_USER_NAME) => {
+            "the datastore requires a user name and password: configure it for client certificate authentication".to_owned()
+        }
+        None => reason.to_owned(),
     }
 }
 

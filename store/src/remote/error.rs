@@ -6,6 +6,9 @@ use tonic::{Code, Status};
 use super::call::Failure;
 use crate::kv::{Alarm, KvError, LeaseId};
 
+pub const NO_LEADER: &str = "etcdserver: no leader";
+pub const NO_USER_NAME: &str = "etcdserver: user name is empty";
+
 /// What the text does not tell is left empty; the caller knows what it asked for.
 pub fn kv(failure: Failure) -> KvError {
     let (status, url) = match failure {
@@ -39,7 +42,7 @@ pub fn kv(failure: Failure) -> KvError {
         "etcdserver: requested lease not found" => KvError::LeaseNotFound(0),
         "etcdserver: lease already exists" => KvError::LeaseExists(0),
         "etcdserver: too large lease TTL" => KvError::LeaseTtlTooLarge(0),
-        "etcdserver: no leader" => KvError::NoLeader,
+        NO_LEADER => KvError::NoLeader,
         text if text.starts_with("etcdserver: request timed out") => KvError::Timeout,
         "etcdserver: leader changed" => KvError::Timeout,
         _ => other(&status, &url),
@@ -64,7 +67,7 @@ fn other(status: &Status, url: &str) -> KvError {
     // gRPC's own words, before etcd sees the request: "... larger than max (A vs. B)" in Go,
     // "... length too large: found A bytes, the limit is: B bytes" in Rust.
     let gos = status.code() == Code::ResourceExhausted && text.contains("larger than max");
-    if gos || text.contains("message length too large") {
+    if gos || skiff_proto::phrases::tonic::is_too_large(text) {
         let mut words = text.split(|c: char| !c.is_ascii_digit());
         let limit = words.rfind(|word| !word.is_empty());
         return too_large(limit.and_then(|limit| limit.parse().ok()).unwrap_or(0));

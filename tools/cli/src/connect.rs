@@ -12,6 +12,7 @@ use skiff_client::rest::{Rest, RestApi};
 use skiff_client::transport::Transport;
 use skiff_client::{Api, ResourceInfo};
 pub use skiff_inspect::errors::{Invalid, Lost, explain, is_not_found};
+use skiff_kit::tls::phrases::TlsFailure;
 use skiff_proto::Status;
 use tokio::io::AsyncReadExt;
 
@@ -64,7 +65,9 @@ async fn reach(caller: &Caller) -> anyhow::Result<(Arc<dyn Api>, Vec<ResourceInf
                 }
             }
             // The TLS alert of a server without HTTP/2.
-            Err(error) if error.to_string().contains("NoApplicationProtocol") => {}
+            Err(error)
+                if TlsFailure::find(&error.to_string())
+                    == Some(TlsFailure::NoApplicationProtocol) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -78,6 +81,7 @@ async fn reach(caller: &Caller) -> anyhow::Result<(Arc<dyn Api>, Vec<ResourceInf
 /// In TLS 1.3 a server refuses a client's certificate after the handshake, and HTTP/2 mostly reports
 /// only that the connection closed. A second connection, which sends nothing, reads the alert.
 async fn with_alert(transport: &Transport, refusal: Status) -> Status {
+    // What hyper and h2 report then.
     let closed = ["closed", "connection error", "canceled"];
     if refusal.code != 503 || !closed.iter().any(|words| refusal.message.contains(words)) {
         return refusal;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use skiff_kit::tls::phrases::TlsFailure;
 use skiff_proto::Status;
 
 /// A failure in kubectl's words: `Error from server (NotFound): pods "x" not found`.
@@ -28,13 +29,10 @@ pub struct Lost(skiff_proto::Status);
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "The connection to the server was refused or lost: {}", self.0)?;
-        // What rustls says when one side does not trust the other.
-        let distrust = [
-            "received fatal alert",
-            "invalid peer certificate: UnknownIssuer",
-            "invalid peer certificate: BadSignature",
-        ];
-        if distrust.iter().any(|words| self.0.message.contains(words)) {
+        // One side does not trust the other.
+        if TlsFailure::find(&self.0.message).is_some_and(|failure| {
+            !matches!(failure, TlsFailure::NotTls | TlsFailure::InvalidCertificate)
+        }) {
             f.write_str(
                 ". The kubeconfig may have expired, belong to another cluster, or predate \
                  `skiff cert rotate-ca`: run `skiff kubeconfig` on a server to create a new \

@@ -85,7 +85,9 @@ fn usable_bytes(free_bytes: u64, trash_bytes: u64) -> u64 {
 
 /// True for the errors of this module, and for a full disk.
 pub(super) fn is_exceeded(status: &Status) -> bool {
-    status.code() == Code::ResourceExhausted || status.message().contains("no space left on device")
+    /// containerd reports ENOSPC only as text.
+    const DISK_FULL: &str = "no space left on device";
+    status.code() == Code::ResourceExhausted || status.message().contains(DISK_FULL)
 }
 
 /// Where a snapshot's new files are written.

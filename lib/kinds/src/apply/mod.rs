@@ -28,20 +28,20 @@ mod versions;
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
+use compare::{Changes, compare};
+use entries::Entries;
+pub use last_applied::{MANAGER, hand_over, record};
+pub use managers::is_same;
+use managers::{Entry, Manager, Managers, Operation};
+use schema::Schema;
 use serde_json::{Map, Value};
+use set::FieldSet;
+use skiff_proto::phrases::apiserver::INVALID_APPLY;
 use skiff_proto::{Status, Timestamp};
+use versions::{Versions, elsewhere, fields_here, knows};
 
 use crate::KindRef;
 use crate::custom::defaults::prune_nulls;
-pub use last_applied::{MANAGER, hand_over, record};
-pub use managers::is_same;
-
-use compare::{Changes, compare};
-use entries::Entries;
-use managers::{Entry, Manager, Managers, Operation};
-use schema::Schema;
-use set::FieldSet;
-use versions::{Versions, elsewhere, fields_here, knows};
 
 /// Who has the fields of an object that nobody kept account of until somebody applied to it.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -273,7 +273,7 @@ fn check(kind: &KindRef, schema: Schema<'_>, config: &Value) -> Result<(), Statu
         }
         let (namespace, name) = (text("/metadata/namespace"), text("/metadata/name"));
         let object = format!("{namespace}/{name}; {shown}");
-        Status::new(("", 500), format!("failed to create typed patch object ({object}): {why}"))
+        Status::new(("", 500), format!("{INVALID_APPLY} ({object}): {why}"))
     })
 }
 

@@ -10,6 +10,7 @@ use skiff_cli::connect::{self, explain};
 use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::tell;
 use skiff_client::{Api, ListOptions, RestApi, Target};
+use skiff_proto::phrases::apiserver::is_unknown_image_action;
 use skiff_proto::{Selector, resource};
 use skiff_registry::stored::ListedImage;
 
@@ -77,7 +78,7 @@ pub async fn call(
     let (rest, size_bytes) = (caller.rest()?, body.len() as u64);
     let response = rest.upload(&path, size_bytes, stream::iter([Ok(body)]).boxed()).await;
     if let Err(status) = &response {
-        let is_old = status.message.starts_with("invalid query parameter");
+        let is_old = is_unknown_image_action(status);
         ensure!(!is_old, "the node's release does not support this: run the command on the node");
     }
     serde_json::from_slice(&response.map_err(explain)?).context("decode the server's response")

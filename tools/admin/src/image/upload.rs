@@ -188,7 +188,7 @@ impl Upload<'_> {
         let saved_bytes = self.size_bytes - parts.iter().map(Part::size_bytes).sum::<u64>();
         self.total_bytes.fetch_sub(saved_bytes, Ordering::Relaxed);
         match self.send_parts(node, parts, sent.clone()).await {
-            // The node has deleted a layer in the meantime.
+            // The node has deleted a layer in the meantime. Released nodes show that only by quoting the link.
             Err(error) if saved_bytes > 0 && error.to_string().contains(STORED_BLOB_PREFIX) => {
                 self.total_bytes.fetch_add(saved_bytes, Ordering::Relaxed);
                 self.send_parts(node, vec![Part::File(0..self.size_bytes)], sent).await

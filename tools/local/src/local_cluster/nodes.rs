@@ -15,6 +15,7 @@ use skiff_admin::registries::{DIAL_SOCKET_VARIABLE, IMAGE_CACHE_VARIABLE, LAYER_
 use skiff_cli::manifest::text;
 use skiff_cli::out::{print, tell};
 use skiff_client::{Api, Target};
+use skiff_proto::phrases::kubelet::NotReady;
 use skiff_proto::resource;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -26,8 +27,7 @@ use super::{binary, context, namespaces, requirements};
 
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The kubelet reports this only after several attempts, so it rarely ends by itself.
-const RUNTIME_FAILURE: &str = "container runtime cannot start containers";
+/// The kubelet reports such a failure only after several attempts, so it rarely ends by itself.
 const RUNTIME_FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// From SIGTERM to SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -169,15 +169,14 @@ impl Waiter {
                 let Err(error) = object.and_then(|object| check_ready(&object, &boot_id)) else {
                     break;
                 };
-                let error = error.to_string();
+                let reason = error.downcast_ref::<NodeNotReady>().map(|node| node.reason);
                 // The user installs the plugin through the API, so no node can be Ready before that.
-                if error.contains("cni config uninitialized")
+                if reason == Some(NotReady::NoCniConfig)
                     && cluster.spec.options.has_arg("--cni-conf-dir")
                 {
                     break without_network.push(name);
                 }
-                let is_failing =
-                    error.starts_with(RUNTIME_FAILURE) && !error.contains("not started yet");
+                let is_failing = reason == Some(NotReady::CannotStartContainers);
                 failing_since = is_failing.then(|| failing_since.unwrap_or_else(Instant::now));
                 ensure!(
                     failing_since.is_none_or(|since| since.elapsed() < RUNTIME_FAILURE_TIMEOUT),
@@ -199,12 +198,22 @@ impl Waiter {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct NodeNotReady {
+    reason: NotReady,
+    message: String,
+}
+
 /// After a restart, a Node still has the status from before it.
 fn check_ready(node: &Value, boot_id: &str) -> anyhow::Result<()> {
     ensure!(node["status"]["nodeInfo"]["bootID"] == boot_id, "it has not reported its status");
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     let ready = conditions.find(|found| found["type"] == "Ready").unwrap_or(&Value::Null);
-    ensure!(ready["status"] == "True", "{}", text(ready, &["message"]));
+    if ready["status"] != "True" {
+        let message = text(ready, &["message"]);
+        bail!(NodeNotReady { reason: NotReady::parse(message), message: message.to_owned() });
+    }
     for taint in node["spec"]["taints"].as_array().into_iter().flatten() {
         let key = text(taint, &["key"]).strip_prefix("node.kubernetes.io/").unwrap_or_default();
         ensure!(!matches!(key, "not-ready" | "unreachable"), "it has the {key} taint");
