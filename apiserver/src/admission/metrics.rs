@@ -108,8 +108,8 @@ pub(super) fn webhook([name, operation, step]: [&str; 3], outcome: Outcome, star
 }
 
 /// As in Kubernetes, conditions that all hold are not recorded.
-pub(super) fn conditions(labels: [&str; 4], result: &Result<bool, String>, started: Instant) {
-    if *result != Ok(true) {
+pub(super) fn conditions<E>(labels: [&str; 4], result: &Result<bool, E>, started: Instant) {
+    if !matches!(result, Ok(true)) {
         CONDITION_SECONDS.observe(labels, started.elapsed());
     }
     if result.is_err() {
@@ -117,23 +117,32 @@ pub(super) fn conditions(labels: [&str; 4], result: &Result<bool, String>, start
     }
 }
 
-/// As in Kubernetes, a validation that is false has the type `invalid_error`.
-fn error_type(message: &str) -> &'static str {
-    match message {
-        _ if message.starts_with("compilation") => "compile_error",
-        _ if message.starts_with("validation failed due to running out of cost") => "out_of_budget",
-        _ => "invalid_error",
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorType {
+    Compile,
+    OutOfBudget,
+    /// As in Kubernetes, a validation that is false has this type too.
+    Invalid,
+}
+
+impl ErrorType {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Compile => "compile_error",
+            Self::OutOfBudget => "out_of_budget",
+            Self::Invalid => "invalid_error",
+        }
     }
 }
 
-pub(super) fn check(action: &str, message: &str, policy: &str, binding: &str, took: Duration) {
-    let labels = [action, error_type(message), policy, binding];
+pub(super) fn check(action: &str, error: ErrorType, policy: &str, binding: &str, took: Duration) {
+    let labels = [action, error.label(), policy, binding];
     CHECKS.add(labels, 1);
     CHECK_SECONDS.observe(labels, took);
 }
 
-pub(super) fn mutation(error: Option<&str>, policy: &str, binding: &str, took: Duration) {
-    let labels = [error.map_or("no_error", error_type), policy, binding];
+pub(super) fn mutation(error: Option<ErrorType>, policy: &str, binding: &str, took: Duration) {
+    let labels = [error.map_or("no_error", ErrorType::label), policy, binding];
     MUTATIONS.add(labels, 1);
     MUTATION_SECONDS.observe(labels, took);
 }

@@ -316,17 +316,12 @@ fn parse(files: Files) -> anyhow::Result<(Vec<Document>, Vec<String>)> {
             Ok(parsed) => documents.extend(
                 parsed.into_iter().map(|one| Document { file: one.source, object: one.object }),
             ),
-            Err(why) => errors.push(without_quoted_object(&format!("{why:#}")).to_owned()),
+            Err(why) => errors.push(format!("{why:#}")),
         }
         ensure!(documents.len() <= MAX_OBJECTS, "the manifests have over {MAX_OBJECTS} objects");
     }
     documents.sort_by_key(|document| plan::rank(&document.object));
     Ok((documents, errors))
-}
-
-/// The error for a document without a kind quotes the document, which may be a Secret.
-fn without_quoted_object(error: &str) -> &str {
-    error.split_once(" in '").map_or(error, |(message, _)| message)
 }
 
 /// Removes what `get -o yaml` adds, so that exported objects apply.

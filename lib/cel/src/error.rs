@@ -22,6 +22,9 @@ pub enum EvalError {
     /// The expression failed, as with `no such key: spec`.
     #[error("{0}")]
     Failed(String),
+    /// The arguments fit no signature of the function or operator.
+    #[error("{0}")]
+    NoOverload(String),
     /// The expression exceeded [`crate::EXPRESSION_COST_LIMIT`].
     #[error("operation cancelled: actual cost limit exceeded")]
     CostLimit,
@@ -33,8 +36,13 @@ pub enum EvalError {
 }
 
 impl EvalError {
+    /// True if the evaluation was stopped, which no other term of the expression can override.
+    pub fn is_limit(&self) -> bool {
+        matches!(self, Self::CostLimit | Self::OutOfBudget)
+    }
+
     pub(crate) fn no_overload() -> Self {
-        Self::new("no such overload")
+        Self::NoOverload("no such overload".to_owned())
     }
 
     pub(crate) fn new(message: impl Into<String>) -> Self {

@@ -105,12 +105,14 @@ impl<'a> Evaluator<'_, 'a> {
     fn decides(&mut self, term: &Node, on: bool, failure: &mut Option<EvalError>) -> Result<bool> {
         match self.test(term) {
             Ok(value) => Ok(value == on),
-            Err(EvalError::Failed(message)) => {
+            Err(error) => {
+                let (EvalError::Failed(message) | EvalError::NoOverload(message)) = &error else {
+                    return Err(error);
+                };
                 self.cx.allocate(message.len())?;
-                failure.get_or_insert(EvalError::Failed(message));
+                failure.get_or_insert(error);
                 Ok(false)
             }
-            Err(limit) => Err(limit),
         }
     }
 

@@ -198,7 +198,7 @@ impl From<KubectlVerb> for Verb {
     }
 }
 
-/// How a failure is told on the terminal: `error: ...`, unless its words say so already.
+/// How a failure is told on the terminal: `error: ...`, unless its type needs no prefix.
 pub fn error_line(error: &anyhow::Error) -> String {
     tabs::escape(&verbs::apply::prefixed(error))
 }

@@ -10,17 +10,50 @@ pub fn explain(status: skiff_proto::Status) -> anyhow::Error {
     if status.code == 503 && status.details.is_none() {
         return Lost(status).into();
     }
-    match status.reason.as_str() {
-        "" => anyhow::anyhow!("Error from server: {status}"),
-        "Invalid" => Invalid(status).into(),
-        reason => anyhow::anyhow!("Error from server ({reason}): {status}"),
-    }
+    if status.reason == "Invalid" { Invalid(status).into() } else { ServerError(status).into() }
 }
 
 /// Whether `explain` has told of something that does not exist.
 pub fn is_not_found(error: &anyhow::Error) -> bool {
-    error.to_string().starts_with("Error from server (NotFound)")
+    let outermost = error.chain().next().and_then(|error| error.downcast_ref());
+    outermost.is_some_and(|ServerError(status)| status.reason == "NotFound")
 }
+
+/// True if kubectl prints such an error without `error: ` before it.
+pub fn is_complete_line(error: &anyhow::Error) -> bool {
+    error.chain().next().is_some_and(|error| {
+        error.is::<ServerError>()
+            || error.is::<Invalid>()
+            || error.is::<Lost>()
+            || error.is::<Verbatim>()
+    })
+}
+
+/// An error that is printed as it is.
+#[derive(Debug)]
+pub struct Verbatim(pub String);
+
+impl fmt::Display for Verbatim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Verbatim {}
+
+#[derive(Debug)]
+struct ServerError(Status);
+
+impl fmt::Display for ServerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.reason.as_str() {
+            "" => write!(f, "Error from server: {}", self.0),
+            reason => write!(f, "Error from server ({reason}): {}", self.0),
+        }
+    }
+}
+
+impl std::error::Error for ServerError {}
 
 /// There is no server, or none that answers.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use skiff_cli::Global;
 use skiff_cli::connect::Lost;
 use skiff_cli::kubeconfig::{Files, entry};
 use skiff_client::grpc::ConnectError;
+use skiff_inspect::errors::Verbatim;
 use skiff_inspect::local::{LocalCluster, Machine, PublishedPort};
 use skiff_proto::Status;
 
@@ -66,12 +67,13 @@ fn missing_context(global: &Global) -> Option<Cluster> {
 /// Adds the remedy to an error that means that the client cannot reach a local cluster's API.
 pub fn explain_failure(global: &Global, error: anyhow::Error) -> anyhow::Error {
     if let Some(cluster) = missing_context(global) {
-        return anyhow!(
+        let text = format!(
             "{}\nFor the local cluster {}, use {}",
             skiff_cli::error_line(&error),
             cluster.name,
             cluster.selector(global, "--context")
         );
+        return Verbatim(text).into();
     }
     let is_lost = error.chain().any(|cause| {
         cause.is::<Lost>()
@@ -96,7 +98,7 @@ pub fn explain_failure(global: &Global, error: anyhow::Error) -> anyhow::Error {
         Some(local) if cluster.is_running() => local.heal(),
         _ => format!("The local cluster {name} is stopped. Run `{start}`."),
     };
-    anyhow!("{}\n{remedy}", skiff_cli::error_line(&error))
+    Verbatim(format!("{}\n{remedy}", skiff_cli::error_line(&error))).into()
 }
 
 impl Machine for Cluster {

@@ -7,6 +7,7 @@ use skiff_cel::{
 };
 use skiff_proto::{FieldSelector, Selector};
 
+use crate::admission::metrics::ErrorType;
 use crate::admission::{AdmissionRequest, Cluster};
 use crate::authn::User;
 use crate::authn::impersonation::{account_groups, account_user};
@@ -15,35 +16,48 @@ use crate::authz::{self, Decision};
 /// A stored expression may not compile, for example after a downgrade. It then fails when evaluated.
 pub type Condition = Result<Program, CompileError>;
 
+/// An expression that has no result.
+#[derive(Debug, PartialEq)]
+pub struct EvaluationError {
+    pub kind: ErrorType,
+    /// For the client.
+    pub message: String,
+}
+
 /// True if all conditions hold. A false condition takes precedence over errors in the others. The
-/// caller applies the `failurePolicy` to an error, whose text is the message for the client.
+/// caller applies the `failurePolicy` to an error.
 pub fn conditions_match(
     conditions: &[Condition],
     bindings: &mut Bindings<'_>,
-) -> Result<bool, String> {
+) -> Result<bool, EvaluationError> {
     let mut budget = Budget::new(MATCH_CONDITIONS_BUDGET);
     let mut errors = Vec::new();
     for condition in conditions {
-        let error = match condition {
-            Err(error) => format!("compilation error: {error}"),
+        let (kind, message) = match condition {
+            Err(error) => (ErrorType::Compile, format!("compilation error: {error}")),
             Ok(program) => match program.eval(bindings, &mut budget) {
                 Ok(Value::Bool(false)) => return Ok(false),
                 Ok(_) => continue,
-                Err(error @ EvalError::OutOfBudget) => return Err(error.to_string()),
-                Err(error) => {
-                    format!("expression '{}' resulted in error: {error}", program.source())
+                Err(error @ EvalError::OutOfBudget) => {
+                    let message = error.to_string();
+                    return Err(EvaluationError { kind: ErrorType::OutOfBudget, message });
                 }
+                Err(error) => (
+                    ErrorType::Invalid,
+                    format!("expression '{}' resulted in error: {error}", program.source()),
+                ),
             },
         };
+        let error = EvaluationError { kind, message };
         if !errors.contains(&error) {
             errors.push(error);
         }
     }
-    match errors.as_slice() {
-        [] => Ok(true),
-        [error] => Err(error.clone()),
-        errors => Err(format!("[{}]", errors.join(", "))),
+    if errors.len() <= 1 {
+        return errors.pop().map_or(Ok(true), Err);
     }
+    let messages: Vec<String> = errors.into_iter().map(|error| error.message).collect();
+    Err(EvaluationError { kind: ErrorType::Invalid, message: format!("[{}]", messages.join(", ")) })
 }
 
 /// Answers the `authorizer` checks of expressions about one request.

@@ -12,7 +12,7 @@ use skiff_kinds::validation::{list, map, text};
 use skiff_proto::resource::NAMESPACES;
 use skiff_proto::{LabelSelector, Labels, Resource, Selector};
 
-pub use conditions::{Condition, RequestAuthorizer, conditions_match};
+pub use conditions::{Condition, EvaluationError, RequestAuthorizer, conditions_match};
 pub use variable::request_variable;
 
 use super::{AdmissionRequest, ObjectKind, Operation};

@@ -8,9 +8,10 @@ use skiff_proto::resource::NAMESPACES;
 use skiff_proto::{Object, Status};
 
 use crate::admission::matcher::{
-    Condition, Match, RequestAuthorizer, conditions_match, request_variable,
+    Condition, EvaluationError, Match, RequestAuthorizer, conditions_match, request_variable,
 };
 use crate::admission::matching::Versioned;
+use crate::admission::metrics::ErrorType;
 use crate::admission::{AdmissionRequest, Cluster, metrics};
 
 /// A stored expression may not compile, for example after a downgrade. It then fails when evaluated.
@@ -24,6 +25,22 @@ pub enum ExpressionError {
     Eval { expression: String, error: EvalError },
     #[error("{}", EvalError::OutOfBudget)]
     OutOfBudget,
+}
+
+impl ExpressionError {
+    pub fn kind(&self) -> ErrorType {
+        match self {
+            Self::Compile(_) => ErrorType::Compile,
+            Self::Eval { .. } => ErrorType::Invalid,
+            Self::OutOfBudget => ErrorType::OutOfBudget,
+        }
+    }
+}
+
+impl From<ExpressionError> for EvaluationError {
+    fn from(error: ExpressionError) -> Self {
+        Self { kind: error.kind(), message: error.to_string() }
+    }
 }
 
 pub fn evaluate(
@@ -80,7 +97,7 @@ impl<'a> Inputs<'a> {
     }
 
     /// As in Kubernetes, match conditions see no Namespace.
-    pub fn meet(&self, policy: &str, conditions: &[Condition]) -> Result<bool, String> {
+    pub fn meet(&self, policy: &str, conditions: &[Condition]) -> Result<bool, EvaluationError> {
         let (started, operation) = (Instant::now(), self.authorizer.request.operation.as_str());
         let holds = conditions_match(conditions, &mut self.with_namespace(&NULL));
         metrics::conditions(["policy", policy, operation, "validate"], &holds, started);

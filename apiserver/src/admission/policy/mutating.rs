@@ -19,6 +19,7 @@ use skiff_proto::{FieldValidation, Status};
 use super::inputs::{Expression, ExpressionError, Inputs, evaluate, namespace_object};
 use super::source::{Binding, Invocation, Policy, Rules, Source};
 use crate::admission::matching::to_requested_version;
+use crate::admission::metrics::ErrorType;
 use crate::admission::{
     AdmissionRequest, Cluster, ObjectKind, Operation, Phase, Plugin, Reinvocation, metrics,
 };
@@ -63,6 +64,15 @@ enum Failure {
     InvalidPatch(#[from] serde_json::Error),
     #[error("JSON Patch: {0}")]
     Patch(PatchError),
+}
+
+impl Failure {
+    fn kind(&self) -> ErrorType {
+        match self {
+            Self::Expression(error) => error.kind(),
+            Self::Merge(_) | Self::InvalidPatch(_) | Self::Patch(_) => ErrorType::Invalid,
+        }
+    }
 }
 
 impl Mutation {
@@ -189,7 +199,9 @@ impl Pass<'_> {
                 continue;
             }
             inputs.set_params(param.as_deref())?;
-            if inputs.meet(&policy.name, &policy.conditions).map_err(|why| fail(&why)) != Ok(true) {
+            if inputs.meet(&policy.name, &policy.conditions).map_err(|error| fail(&error.message))
+                != Ok(true)
+            {
                 continue;
             }
             if policy.rules.is_reinvoked {
@@ -197,8 +209,8 @@ impl Pass<'_> {
             }
             for mutation in &policy.rules.mutations {
                 let started = Instant::now();
-                let result = mutation.apply(&inputs, kind).map_err(|failure| failure.to_string());
-                let error = result.as_ref().err().map(String::as_str);
+                let result = mutation.apply(&inputs, kind);
+                let error = result.as_ref().err().map(Failure::kind);
                 metrics::mutation(error, &policy.name, &binding.name, started.elapsed());
                 match result {
                     Ok(Some(mutated)) if mutated != *inputs.objects.object => {
@@ -206,7 +218,7 @@ impl Pass<'_> {
                         is_changed = true;
                     }
                     Ok(_) => {}
-                    Err(why) => fail(&why),
+                    Err(failure) => fail(&failure.to_string()),
                 }
                 // Each mutation has a budget, but their number has no limit.
                 tokio::task::yield_now().await;

@@ -16,6 +16,8 @@ use skiff_proto::status::{Cause, reason};
 
 use super::inputs::{Expression, ExpressionError, Inputs, evaluate, namespace_object};
 use super::source::{Binding, Invocation, Policy, Rules, Source};
+use crate::admission::matcher::EvaluationError;
+use crate::admission::metrics::ErrorType;
 use crate::admission::{AdmissionRequest, Cluster, Phase, Plugin, metrics};
 
 const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
@@ -75,15 +77,15 @@ enum Finding<'p> {
     /// The validation with this index is false.
     Violation(usize, String, Reason),
     /// It counts as a violation, unless the `failurePolicy` is `Ignore`.
-    Error(usize, String),
+    Error(usize, EvaluationError),
     /// The key and the value of an audit annotation.
     Annotation(&'p str, String),
-    AnnotationError(String),
+    AnnotationError(EvaluationError),
 }
 
 impl Validations {
     fn evaluate(&self, bindings: &mut Bindings<'_>) -> Vec<Finding<'_>> {
-        let out_of_budget = || vec![Finding::Error(0, ExpressionError::OutOfBudget.to_string())];
+        let out_of_budget = || vec![Finding::Error(0, ExpressionError::OutOfBudget.into())];
         let mut findings = Vec::new();
         let mut budget = Budget::new(RUNTIME_BUDGET);
         for (index, rule) in self.validations.iter().enumerate() {
@@ -93,7 +95,7 @@ impl Validations {
                     Finding::Violation(index, rule.message(bindings, &mut budget), rule.reason)
                 }
                 Err(ExpressionError::OutOfBudget) => return out_of_budget(),
-                Err(error) => Finding::Error(index, error.to_string()),
+                Err(error) => Finding::Error(index, error.into()),
             });
         }
         let mut budget = Budget::new(RUNTIME_BUDGET);
@@ -104,7 +106,7 @@ impl Validations {
                 }
                 Ok(_) => continue,
                 Err(ExpressionError::OutOfBudget) => return out_of_budget(),
-                Err(error) => Finding::AnnotationError(error.to_string()),
+                Err(error) => Finding::AnnotationError(error.into()),
             });
         }
         findings
@@ -144,10 +146,10 @@ impl Finding<'_> {
             |action: &str, why| metrics::check(action, why, &policy.name, &binding.name, took);
         let for_actions = |why| binding.actions.iter().for_each(|a| count(&a.to_lowercase(), why));
         match self {
-            Self::Violation(..) => for_actions(""),
-            Self::Error(_, why) if policy.ignores_failures => count("allow", why),
-            Self::Error(_, why) => for_actions(why),
-            Self::AnnotationError(why) if !policy.ignores_failures => count("deny", why),
+            Self::Violation(..) => for_actions(ErrorType::Invalid),
+            Self::Error(_, why) if policy.ignores_failures => count("allow", why.kind),
+            Self::Error(_, why) => for_actions(why.kind),
+            Self::AnnotationError(why) if !policy.ignores_failures => count("deny", why.kind),
             Self::Annotation(..) | Self::AnnotationError(_) => {}
         }
     }
@@ -160,10 +162,10 @@ impl Report<'_> {
                 self.act(&policy.name, binding, index, &message, reason);
             }
             Finding::Error(..) if policy.ignores_failures => {}
-            Finding::Error(index, message) => {
-                self.act(&policy.name, binding, index, &message, reason::INVALID);
+            Finding::Error(index, error) => {
+                self.act(&policy.name, binding, index, &error.message, reason::INVALID);
             }
-            Finding::AnnotationError(message) => self.fail(policy, Some(binding), &message),
+            Finding::AnnotationError(error) => self.fail(policy, Some(binding), &error.message),
             Finding::Annotation(key, value) => {
                 let values = self.annotations.entry(format!("{}/{key}", policy.name)).or_default();
                 if values.len() < MAX_ANNOTATION_VALUES && !values.contains(&value) {
@@ -264,7 +266,7 @@ impl Plugin for ValidatingPolicies {
                 let findings = match inputs.meet(&policy.name, &policy.conditions) {
                     Ok(true) => policy.rules.evaluate(&mut inputs.bindings()),
                     Ok(false) => Vec::new(),
-                    Err(message) => vec![Finding::Error(0, message)],
+                    Err(error) => vec![Finding::Error(0, error)],
                 };
                 findings
                     .iter()
@@ -302,7 +304,11 @@ mod tests {
         let spec = json!({"validations": [{"expression": "true"}, {"expression": "unknown()"}]});
         let rules = Validations::compile(&spec, &Compiler::new(&spec));
         let findings = rules.evaluate(&mut Bindings::new());
-        let [Finding::Error(1, message)] = &findings[..] else { panic!("{findings:?}") };
+        let [Finding::Error(1, EvaluationError { kind: ErrorType::Compile, message })] =
+            &findings[..]
+        else {
+            panic!("{findings:?}")
+        };
         assert!(message.starts_with("compilation error: compilation failed"), "{message}");
     }
 }

@@ -120,7 +120,7 @@ impl Webhooks {
             .bind("request", &invocation.variable)
             .bind("namespaceObject", &no_namespace)
             .authorizer(&authorizer);
-        conditions_match(conditions, &mut bindings)
+        conditions_match(conditions, &mut bindings).map_err(|error| error.message)
     }
 }
 

@@ -86,7 +86,9 @@ pub(crate) fn check_type(verb: char, type_: &Type) -> Result<()> {
 
 fn in_clause(error: EvalError) -> EvalError {
     match error {
-        EvalError::Failed(why) => EvalError::new(format!("error during formatting: {why}")),
+        EvalError::Failed(why) | EvalError::NoOverload(why) => {
+            EvalError::new(format!("error during formatting: {why}"))
+        }
         limit => limit,
     }
 }

@@ -139,7 +139,7 @@ pub(crate) fn call<'a>(
     let Some(overload) = found.or(is_operator.then_some(first)) else {
         let types: Vec<_> = args.iter().map(Value::type_name).collect();
         let message = format!("no such overload: {}({})", first.name, types.join(", "));
-        return Err(EvalError::Failed(message));
+        return Err(EvalError::NoOverload(message));
     };
     let size = |index: usize| args.get(index).map_or(0, Value::size) as u64;
     cx.cost(overload.cost.of(size(0), size(1)))?;

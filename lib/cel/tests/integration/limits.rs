@@ -43,7 +43,10 @@ fn nesting_is_evaluated_up_to_the_limit_and_rejected_beyond() {
             program.estimate_cost(&|_| 1);
             let result = program
                 .eval(&mut Bindings::new().bind("object", &json!(1)), &mut Budget::default());
-            assert!(matches!(result, Ok(_) | Err(EvalError::Failed(_))), "{before}");
+            assert!(
+                matches!(result, Ok(_) | Err(EvalError::Failed(_) | EvalError::NoOverload(_))),
+                "{before}"
+            );
             assert_fails(run(&env, &nested(3_000), &json!(1)), "recursion limit exceeded");
         }
     });

@@ -51,10 +51,10 @@ fn owned(schema: Schema<'_>, value: &Value) -> (bool, FieldSet) {
 }
 
 /// Why a configuration cannot be applied, in upstream's words.
-pub fn check(schema: Schema<'_>, config: &Value) -> Result<(), String> {
-    let mut errors = Vec::new();
+pub fn check(schema: Schema<'_>, config: &Value, values: Values) -> Result<(), String> {
+    let mut errors = Errors { messages: Vec::new(), values };
     value(&mut errors, schema, config, &FieldPath { above: None, step: Step::Root });
-    match errors.as_slice() {
+    match errors.messages.as_slice() {
         [] => Ok(()),
         [error] => Err(error.clone()),
         errors => {
@@ -62,6 +62,18 @@ pub fn check(schema: Schema<'_>, config: &Value) -> Result<(), String> {
             Err(format!("errors:{}", lines.concat()))
         }
     }
+}
+
+/// Whether an error shows a value of the wrong type.
+#[derive(Clone, Copy)]
+pub enum Values {
+    Quoted,
+    Hidden,
+}
+
+struct Errors {
+    messages: Vec<String>,
+    values: Values,
 }
 
 /// Faults told of one configuration.
@@ -95,8 +107,8 @@ impl fmt::Display for FieldPath<'_> {
     }
 }
 
-fn tell(errors: &mut Vec<String>, at: &FieldPath<'_>, why: &str) {
-    if errors.len() >= MAX_ERRORS {
+fn tell(errors: &mut Errors, at: &FieldPath<'_>, why: &str) {
+    if errors.messages.len() >= MAX_ERRORS {
         return;
     }
     let mut error = match at.step {
@@ -108,11 +120,11 @@ fn tell(errors: &mut Vec<String>, at: &FieldPath<'_>, why: &str) {
         error.truncate(whole.unwrap_or(0));
         error.push_str("...");
     }
-    errors.push(error);
+    errors.messages.push(error);
 }
 
-fn value(errors: &mut Vec<String>, schema: Schema<'_>, value: &Value, at: &FieldPath<'_>) {
-    let why = match (expected(schema), value) {
+fn value(errors: &mut Errors, schema: Schema<'_>, value: &Value, at: &FieldPath<'_>) {
+    let (wanted, got) = match (expected(schema), value) {
         (_, Value::Null) => return,
         (Expected::Map | Expected::Any, Value::Object(object)) => {
             for (name, inner) in object {
@@ -132,21 +144,21 @@ fn value(errors: &mut Vec<String>, schema: Schema<'_>, value: &Value, at: &Field
         | (Expected::Number, Value::Number(_))
         | (Expected::Bool, Value::Bool(_))
         | (Expected::Scalar, Value::String(_) | Value::Number(_) | Value::Bool(_)) => return,
-        (Expected::Map, other) => format!("expected map, got {}", shown(other)),
-        (Expected::List, other) => format!("expected list, got {}", shown(other)),
-        (Expected::Text, other) => {
-            format!("expected string, got &value.valueUnstructured{{Value:{other}}}")
-        }
-        (Expected::Number, other) => {
-            format!("expected numeric (int or float), got {}", go_type(other))
-        }
-        (Expected::Bool, other) => format!("expected boolean, got {}", shown(other)),
-        (Expected::Scalar, other) => format!("expected any scalar, got {}", shown(other)),
+        (Expected::Map, other) => ("map", shown(other)),
+        (Expected::List, other) => ("list", shown(other)),
+        (Expected::Text, other) => ("string", format!("&value.valueUnstructured{{Value:{other}}}")),
+        (Expected::Number, other) => ("numeric (int or float)", go_type(other).to_owned()),
+        (Expected::Bool, other) => ("boolean", shown(other)),
+        (Expected::Scalar, other) => ("any scalar", shown(other)),
+    };
+    let why = match errors.values {
+        Values::Quoted => format!("expected {wanted}, got {got}"),
+        Values::Hidden => format!("expected {wanted}"),
     };
     tell(errors, at, &why);
 }
 
-fn elements(errors: &mut Vec<String>, schema: Schema<'_>, list: &[Value], at: &FieldPath<'_>) {
+fn elements(errors: &mut Errors, schema: Schema<'_>, list: &[Value], at: &FieldPath<'_>) {
     let told_apart = schema.form(&Value::Array(Vec::new())) == Form::List;
     let mut seen = BTreeSet::new();
     for (index, item) in list.iter().enumerate() {

@@ -28,7 +28,7 @@ pub fn forgive(kind: &KindRef, live: &Value, conflicts: &mut Conflicts) {
     let schema = Schema::of(kind);
     let api_version = kind.resource().api_version();
     if last.get("apiVersion").and_then(Value::as_str) != Some(api_version.as_str())
-        || config::check(schema, &last).is_err()
+        || config::check(schema, &last, config::Values::Hidden).is_err()
     {
         return;
     }

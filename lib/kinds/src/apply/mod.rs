@@ -265,12 +265,10 @@ fn check(kind: &KindRef, schema: Schema<'_>, config: &Value) -> Result<(), Statu
     if config.pointer("/metadata/managedFields").is_some_and(|fields| !fields.is_null()) {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    config::check(schema, config).map_err(|mut why| {
-        // Unlike upstream, the error does not quote the values of a Secret.
-        if kind.name() == "Secret" {
-            let lines = why.lines().filter_map(|line| line.split(", got ").next());
-            why = lines.collect::<Vec<_>>().join("\n");
-        }
+    // Unlike upstream, the error does not quote the values of a Secret.
+    let values =
+        if kind.name() == "Secret" { config::Values::Hidden } else { config::Values::Quoted };
+    config::check(schema, config, values).map_err(|why| {
         let (namespace, name) = (text("/metadata/namespace"), text("/metadata/name"));
         let object = format!("{namespace}/{name}; {shown}");
         Status::new(("", 500), format!("{INVALID_APPLY} ({object}): {why}"))

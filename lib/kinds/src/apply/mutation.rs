@@ -30,7 +30,7 @@ pub fn merge_configuration(
     if let Some(fields) = configuration.as_object_mut() {
         fields.retain(|name, _| name != "apiVersion" && name != "kind");
     }
-    config::check(schema, &configuration).map_err(MutationError::Schema)?;
+    config::check(schema, &configuration, config::Values::Quoted).map_err(MutationError::Schema)?;
     let mut atomic = Vec::new();
     find_atomic(schema, &configuration, "", &mut atomic);
     if !atomic.is_empty() {

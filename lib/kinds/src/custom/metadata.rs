@@ -7,14 +7,14 @@ use skiff_proto::{FieldValidation, Status};
 use super::errors::{Errors, shown};
 use super::json;
 use super::schema::Type;
-use crate::FieldError;
-use crate::builtin::shared::meta::OBJECT_META;
-use crate::builtin::shared::meta::{NameRule, validate_meta};
+use crate::builtin::shared::meta::{
+    FinalizerRule, NameRule, OBJECT_META, validate_meta, validate_meta_with,
+};
 use crate::builtin::shared::names;
-use crate::decode::{Identity, decode_as};
+use crate::decode::{Identity, decode_as, decode_part};
 use crate::field_table::{FieldTable, object, string, table};
 use crate::path::Path;
-use crate::size;
+use crate::{FieldError, size};
 
 /// Unknown and repeated fields told of one document.
 const MAX_WARNINGS: usize = 100;
@@ -185,30 +185,16 @@ fn invalid(path: &Path<'_>, value: &Value, why: &str) -> FieldError {
 
 /// Metadata by itself, and the names of the fields in it that there are not.
 fn read(metadata: &Value) -> Result<(Value, Vec<String>), String> {
-    let identity = Identity { group: "", version: "v1", kind: "ObjectMeta" };
-    let text = json!({"metadata": metadata}).to_string();
-    let (mut object, found) =
-        decode_as(identity, &RESOURCE, text.as_bytes(), FieldValidation::Warn)
-            .map_err(|status| reason_of(&status).to_owned())?;
-    let unknown = found.iter().filter_map(|text| {
-        text.strip_prefix("unknown field \"metadata.")?.strip_suffix('"').map(str::to_owned)
-    });
-    let unknown = unknown.collect();
+    let (mut object, unknown) = decode_part(&RESOURCE, &json!({"metadata": metadata}).to_string())?;
+    let unknown = unknown.iter().filter_map(|path| path.strip_prefix("metadata."));
+    let unknown = unknown.map(str::to_owned).collect();
     let read = object.get_mut("metadata").map(Value::take);
     Ok((read.unwrap_or_else(|| json!({})), unknown))
 }
 
-/// Why a document could not be read, without the kind that it was read as.
-fn reason_of(status: &Status) -> &str {
-    let message = &status.message;
-    message.split_once("cannot be handled as a ObjectMeta: ").map_or(message, |(_, why)| why)
-}
-
 /// The rules of an object's metadata. A finalizer without a domain is only warned about.
 pub(super) fn validate_object(object: &Value, namespaced: bool) -> Vec<FieldError> {
-    let mut errors = validate_meta(object, namespaced, NameRule::Subdomain);
-    errors.retain(|error| !error.message.ends_with("nor is it fully qualified"));
-    errors
+    validate_meta_with(object, namespaced, NameRule::Subdomain, FinalizerRule::AnyName)
 }
 
 const STANDARD_FINALIZERS: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];

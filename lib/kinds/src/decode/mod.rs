@@ -60,12 +60,30 @@ pub fn decode_as(
     if let Some(wrong) = decoder.wrong {
         return Err(cannot_be_handled(&identity, &wrong));
     }
-    let found = decoder.strict.unwrap_or_default();
+    let found: Vec<String> = decoder.strict.iter().flatten().map(ToString::to_string).collect();
     if validation == FieldValidation::Strict && !found.is_empty() {
         let message = format!("strict decoding error: {}", found.join(", "));
         return Err(cannot_be_handled(&identity, &message));
     }
     Ok((Value::Object(object), found))
+}
+
+/// Reads a part of a document. Returns it with the paths of its unknown fields, or the first error.
+pub(crate) fn decode_part(
+    table: &'static FieldTable,
+    json: &str,
+) -> Result<(Map<String, Value>, Vec<String>), String> {
+    size::check(json.as_bytes()).map_err(|status| status.message)?;
+    let mut decoder = Decoder::new(json, true);
+    let object = decoder.document(table)?;
+    if let Some(wrong) = decoder.wrong {
+        return Err(wrong);
+    }
+    let unknown = decoder.strict.into_iter().flatten().filter_map(|error| match error {
+        walk::StrictError::Unknown(path) => Some(path),
+        walk::StrictError::Duplicate(_) => None,
+    });
+    Ok((object, unknown.collect()))
 }
 
 /// As Go has it: each byte that is no text becomes a replacement character of its own.

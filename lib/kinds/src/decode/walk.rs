@@ -13,9 +13,18 @@ const MAX_STRICT_ERRORS: usize = 100;
 pub(super) struct Decoder<'a> {
     reader: Reader<'a>,
     /// Unknown and repeated fields; `None`: nobody asks.
-    pub(super) strict: Option<Vec<String>>,
+    pub(super) strict: Option<Vec<StrictError>>,
     /// The first value of a wrong type. Reading goes on, since broken syntax counts first.
     pub(super) wrong: Option<String>,
+}
+
+/// A field that strict decoding rejects, by its path.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum StrictError {
+    #[error("unknown field \"{0}\"")]
+    Unknown(String),
+    #[error("duplicate field \"{0}\"")]
+    Duplicate(String),
 }
 
 /// What a type error tells of a place besides its path.
@@ -51,7 +60,7 @@ impl Decoder<'_> {
         Ok(object)
     }
 
-    fn strict_error(&mut self, error: impl FnOnce() -> String) {
+    fn strict_error(&mut self, error: impl FnOnce() -> StrictError) {
         if let Some(found) = &mut self.strict
             && found.len() < MAX_STRICT_ERRORS
         {
@@ -85,7 +94,7 @@ impl Decoder<'_> {
         while let Some(key) = self.reader.key(first)? {
             first = false;
             let Some(at) = table.fields.iter().position(|f| f.name == key) else {
-                self.strict_error(|| format!("unknown field \"{}\"", path.field(&key)));
+                self.strict_error(|| StrictError::Unknown(path.field(&key).to_string()));
                 self.reader.skip()?;
                 continue;
             };
@@ -93,7 +102,7 @@ impl Decoder<'_> {
             let here = path.field(field.name);
             let repeated = seen & (1 << at) != 0;
             if repeated {
-                self.strict_error(|| format!("duplicate field \"{here}\""));
+                self.strict_error(|| StrictError::Duplicate(here.to_string()));
             }
             seen |= 1 << at;
             match self.field(Owner { table, field }, &here)? {
@@ -201,7 +210,7 @@ impl Decoder<'_> {
             let next = self.reader.peek()?;
             let value = entry(self, next, &path.field(&key))?;
             if map.contains_key(key.as_ref()) {
-                self.strict_error(|| format!("duplicate field \"{}\"", path.field(&key)));
+                self.strict_error(|| StrictError::Duplicate(path.field(&key).to_string()));
             }
             if let Some(value) = value {
                 map.insert(key.into_owned(), value);

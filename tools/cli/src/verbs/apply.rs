@@ -10,13 +10,13 @@ use bytes::Bytes;
 use clap::Args;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
-use skiff_client::{DeleteOptions, Deleted, Patch, ResourceInfo, Target, WriteOptions};
-use skiff_kinds::three_way;
-use skiff_proto::{Selector, Status};
-
 pub(crate) use prune::Prune;
 pub(crate) use record::{Recording, last_applied, recorded, unrecorded};
+use serde_json::{Map, Value};
+use skiff_client::{DeleteOptions, Deleted, Patch, ResourceInfo, Target, WriteOptions};
+use skiff_inspect::errors::is_complete_line;
+use skiff_kinds::three_way;
+use skiff_proto::{Selector, Status};
 
 use super::delete::Leaving;
 use super::files::Files;
@@ -517,13 +517,10 @@ pub fn whole(error: &anyhow::Error) -> String {
     text
 }
 
-/// `error: ...`, unless the text says so already.
+/// `error: ...`, unless kubectl prints this type of error without the prefix.
 pub fn prefixed(error: &anyhow::Error) -> String {
     let text = skiff_kit::redact::urls(&whole(error));
-    let spoken = ["Error from server", "error: ", "The ", "Error "]
-        .iter()
-        .any(|start| text.starts_with(start));
-    if spoken { text } else { format!("error: {text}") }
+    if is_complete_line(error) { text } else { format!("error: {text}") }
 }
 
 #[cfg(test)]

@@ -127,13 +127,13 @@ impl Change {
             let mut object = found.object;
             json_patch::merge(&mut object, &patch);
             object
-        } else if what == "not labeled" {
+        } else if what == Outcome::NotLabeled {
             found.object
         } else {
             let patch = Patch::Merge(Bytes::from(patch.to_string()));
             writer.patch(session, &found.target, patch).await?
         };
-        writer.report(&found.info, &object, what)
+        writer.report(&found.info, &object, what.as_str())
     }
 }
 
@@ -192,17 +192,38 @@ fn refuse_overwriting(
     }
 }
 
-fn outcome(now: &Value, field: &Field, changes: &Map<String, Value>) -> &'static str {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Annotated,
+    Modified,
+    Labeled,
+    Unlabeled,
+    NotLabeled,
+}
+
+impl Outcome {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Annotated => "annotated",
+            Self::Modified => "modified",
+            Self::Labeled => "labeled",
+            Self::Unlabeled => "unlabeled",
+            Self::NotLabeled => "not labeled",
+        }
+    }
+}
+
+fn outcome(now: &Value, field: &Field, changes: &Map<String, Value>) -> Outcome {
     if field.name == ANNOTATIONS.name {
-        return "annotated";
+        return Outcome::Annotated;
     }
     let added = changes.iter().any(|(key, value)| value.is_string() && now[key] != *value);
     let removed = changes.iter().any(|(key, value)| value.is_null() && !now[key].is_null());
     match (added, removed) {
-        (true, true) => "modified",
-        (true, false) => "labeled",
-        (false, true) => "unlabeled",
-        (false, false) => "not labeled",
+        (true, true) => Outcome::Modified,
+        (true, false) => Outcome::Labeled,
+        (false, true) => Outcome::Unlabeled,
+        (false, false) => Outcome::NotLabeled,
     }
 }
 
@@ -239,7 +260,7 @@ mod tests {
         let check = |text: &str, field: &Field| {
             let changes = changes(&words(text), field)?;
             refuse_overwriting(&now, field, &changes)?;
-            Ok(outcome(&now, field, &changes))
+            Ok(outcome(&now, field, &changes).as_str())
         };
         let told =
             |text, field| check(text, field).map_err(|error: anyhow::Error| error.to_string());

@@ -77,9 +77,7 @@ impl Scale {
         mut found: Found,
     ) -> anyhow::Result<()> {
         if !found.info.subresources.iter().any(|name| name == "scale") {
-            anyhow::bail!(
-                "Error from server (NotFound): the server could not find the requested resource"
-            );
+            return Err(explain(skiff_proto::Status::not_served()));
         }
         if !self.writing.is_client() {
             let target = found.target.clone().subresource("scale");

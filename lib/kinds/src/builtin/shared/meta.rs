@@ -135,6 +135,22 @@ impl NameRule {
 
 /// The rules of `metadata` that hold on create and update.
 pub fn validate_meta(object: &Value, namespaced: bool, rule: NameRule) -> Vec<FieldError> {
+    validate_meta_with(object, namespaced, rule, FinalizerRule::NeedsDomain)
+}
+
+/// What the name of a finalizer must be, unless it is a standard one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FinalizerRule {
+    NeedsDomain,
+    AnyName,
+}
+
+pub fn validate_meta_with(
+    object: &Value,
+    namespaced: bool,
+    rule: NameRule,
+    finalizer_rule: FinalizerRule,
+) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let empty = Value::Null;
     let meta = object.get("metadata").unwrap_or(&empty);
@@ -152,7 +168,7 @@ pub fn validate_meta(object: &Value, namespaced: bool, rule: NameRule) -> Vec<Fi
     labels(&mut errors, &path.field("labels"), map(meta, "labels"));
     annotations(&mut errors, &path.field("annotations"), map(meta, "annotations"));
     owners(&mut errors, &path.field("ownerReferences"), list(meta, "ownerReferences"));
-    finalizers(&mut errors, &path.field("finalizers"), list(meta, "finalizers"));
+    finalizers(&mut errors, &path.field("finalizers"), list(meta, "finalizers"), finalizer_rule);
     errors.into_vec()
 }
 
@@ -244,13 +260,13 @@ fn owners(errors: &mut Errors, path: &Path<'_>, owners: &[Value]) {
     }
 }
 
-fn finalizers(errors: &mut Errors, path: &Path<'_>, finalizers: &[Value]) {
+fn finalizers(errors: &mut Errors, path: &Path<'_>, finalizers: &[Value], rule: FinalizerRule) {
     for (at, finalizer) in finalizers.iter().enumerate() {
         let Some(finalizer) = finalizer.as_str() else { continue };
         let here = path.index(at);
         errors.faults(&here, finalizer, names::qualified_name(finalizer));
         let standard = ["kubernetes", "orphan", "foregroundDeletion"].contains(&finalizer);
-        if !finalizer.contains('/') && !standard {
+        if rule == FinalizerRule::NeedsDomain && !finalizer.contains('/') && !standard {
             let message = "name is neither a standard finalizer name nor is it fully qualified";
             errors.invalid(&here, finalizer, message);
         }

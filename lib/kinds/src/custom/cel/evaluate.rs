@@ -227,7 +227,7 @@ impl Walk<'_> {
         };
         let name = label(rule);
         let why = match &error {
-            EvalError::Failed(why) if why.starts_with("no such overload") => format!(
+            EvalError::NoOverload(why) => format!(
                 "'{why}': call arguments did not match a supported operator, function or macro signature for rule: {name}"
             ),
             EvalError::Failed(why) => format!("{why} evaluating rule: {name}"),
@@ -237,7 +237,7 @@ impl Walk<'_> {
             EvalError::OutOfBudget => error.to_string(),
         };
         self.report(subject.problem(&why), false)?;
-        if matches!(error, EvalError::Failed(_)) { Continue(()) } else { Break(()) }
+        if error.is_limit() { Break(()) } else { Continue(()) }
     }
 
     fn fail(&mut self, subject: Subject<'_>, rule: &Rule, compiled: &Compiled) -> ControlFlow<()> {

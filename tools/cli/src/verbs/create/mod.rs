@@ -265,7 +265,7 @@ fn explain_short(object: &Value, status: skiff_proto::Status) -> anyhow::Error {
         "service" => format!("{} service:", text(object, &["spec", "type"])),
         _ => format!("{kind}:"),
     };
-    anyhow::anyhow!("error: failed to create {what} {}", status.message)
+    anyhow::anyhow!("failed to create {what} {}", status.message)
 }
 
 impl Short {

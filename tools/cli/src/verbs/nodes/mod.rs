@@ -39,10 +39,10 @@ impl Nodes {
     async fn find(&self, session: &Session) -> anyhow::Result<Vec<Arc<Object>>> {
         match (&self.selector, &*self.names) {
             (Some(_), [_, ..]) => {
-                anyhow::bail!("error: cannot specify both a node name and a --selector option")
+                anyhow::bail!("cannot specify both a node name and a --selector option")
             }
             (None, []) => {
-                anyhow::bail!("error: USAGE: name a node, or select some with --selector")
+                anyhow::bail!("USAGE: name a node, or select some with --selector")
             }
             (Some(selector), []) => selected(session, Selector::parse(selector)?).await,
             (None, names) => {
