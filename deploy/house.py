@@ -98,7 +98,7 @@ NOT_COMMANDS = {
     "tools/cli/src/verbs/edit.rs": "{} create again",
     "tools/cli/src/verbs/explain.rs": "{} api-resources",
     "tools/cli/src/verbs/get/mod.rs": "{program} api-resources",
-    "tools/inspect/src/checks/node.rs": "skiff image prune",  # For the node.
+    "tools/inspect/src/advice.rs": "skiff image prune",  # For the node.
     "tools/inspect/src/errors.rs": "skiff cert rotate-ca`:",  # A past event.
     "tools/local/src/demo/objects.rs": "skiff demo`, so",  # A past event.
 }

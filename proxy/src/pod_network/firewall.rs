@@ -10,7 +10,7 @@ use skiff_client::Api;
 use skiff_cni::backend::Backend;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::cidr::{Cidr, Ranges};
-use skiff_proto::model::FIREWALL_WARNING;
+use skiff_proto::model::{FIREWALL_COMMANDS, FIREWALL_WARNING};
 use tokio::time::sleep;
 
 use super::conf::BRIDGE;
@@ -90,7 +90,7 @@ pub fn warning(config: &Config) -> Result<Option<String>, FirewallError> {
     let warnings: Vec<String> = findings
         .filter(|finding| finding.certain)
         .map(|finding| {
-            format!("{}. Run on the node: {}", summary(&finding), finding.commands.join(" && "))
+            format!("{}. {FIREWALL_COMMANDS}: {}", summary(&finding), finding.commands.join(" && "))
         })
         .collect();
     Ok((!warnings.is_empty()).then(|| warnings.join("; ")))

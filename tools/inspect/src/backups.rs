@@ -55,11 +55,11 @@ fn summarize(config_map: &Value, now: SystemTime) -> Summary {
         Some(time) => format!("{} ago", duration::human(time.elapsed_at(now))),
         None => format!("{} (in the future by this clock)", entry.time),
     };
-    let line = |title: &str, entry: Option<&Entry>| {
+    let line = |title: &str, entry: Option<&Entry>, says_off_host: bool| {
         let Some(entry) = entry else { return format!("{title}: none recorded.") };
         let what = if entry.kind == "volumes" { "with volumes" } else { "a snapshot" };
         let place = match entry.off_host {
-            true if title.ends_with("off the host") => String::new(),
+            true if says_off_host => String::new(),
             true => "off the host ".to_owned(),
             false => format!("on {} ", entry.node),
         };
@@ -67,12 +67,12 @@ fn summarize(config_map: &Value, now: SystemTime) -> Summary {
     };
     let last = |matches: fn(&Entry) -> bool| backups.iter().rfind(|entry| matches(entry));
     let (newest, volumes) = (backups.last(), last(|entry| entry.kind == "volumes"));
-    let mut lines = vec![line("Last backup", newest)];
+    let mut lines = vec![line("Last backup", newest, false)];
     if newest.is_some_and(|entry| !entry.off_host) {
-        lines.push(line("Last backup off the host", last(|entry| entry.off_host)));
+        lines.push(line("Last backup off the host", last(|entry| entry.off_host), true));
     }
     if volumes.is_some() && newest.is_some_and(|entry| entry.kind != "volumes") {
-        lines.push(line("Last backup of volumes", volumes));
+        lines.push(line("Last backup of volumes", volumes, false));
     }
     let warnings = volumes.into_iter().flat_map(|entry| &entry.warnings);
     lines.extend(

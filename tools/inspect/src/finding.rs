@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::advice::Advice;
 use crate::fields::{Reference, controller, items, name, namespace, text};
 
 /// Limits of one finding. An object's text can be megabytes long.
@@ -124,6 +125,12 @@ pub struct Finding {
     /// What was changed before it failed, the latest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<RecentChange>,
+    /// What `fix` says, if a later step may refine it.
+    #[serde(skip)]
+    pub(crate) advice: Option<Advice>,
+    /// `fix` is already the one for a local cluster.
+    #[serde(skip)]
+    pub(crate) is_fix_local: bool,
     /// Equal for the findings that one fix resolves.
     #[serde(skip)]
     pub(crate) key: String,
@@ -206,7 +213,12 @@ impl Finding {
     }
 
     pub(crate) fn fix(self, fix: impl AsRef<str>) -> Self {
-        Self { fix: shorten(fix.as_ref()), ..self }
+        Self { fix: shorten(fix.as_ref()), advice: None, is_fix_local: false, ..self }
+    }
+
+    pub(crate) fn advise(self, advice: Advice) -> Self {
+        let finding = self.fix(advice.render(None));
+        Self { advice: Some(advice), ..finding }
     }
 
     /// Keeps a more specific fix.
@@ -274,6 +286,15 @@ pub fn render(finding: &Finding) -> String {
 }
 
 pub(crate) fn chain(finding: &Finding, here: &str, depth: usize) -> String {
+    chain_with_label(finding, here, depth, "Fix")
+}
+
+pub(crate) fn chain_with_label(
+    finding: &Finding,
+    here: &str,
+    depth: usize,
+    fix_label: &str,
+) -> String {
     let because = if depth == 0 { "" } else { "because " };
     let alike = if finding.alike == 0 {
         String::new()
@@ -297,9 +318,11 @@ pub(crate) fn chain(finding: &Finding, here: &str, depth: usize) -> String {
         }
     }
     if !finding.fix.is_empty() {
-        out += &line(depth + 1, format!("Fix: {}", finding.fix));
+        out += &line(depth + 1, format!("{fix_label}: {}", finding.fix));
     }
-    out.extend(finding.causes.iter().map(|cause| chain(cause, here, depth + 1)));
+    out.extend(
+        finding.causes.iter().map(|cause| chain_with_label(cause, here, depth + 1, fix_label)),
+    );
     for RecentChange { summary, details, undo } in &finding.changes {
         out += &line(depth + 1, format!("Recent change: {summary}."));
         out.extend(details.iter().map(|detail| line(depth + 2, detail)));

@@ -3,6 +3,7 @@
 
 #![allow(clippy::result_large_err)]
 
+mod advice;
 pub mod backups;
 pub mod change;
 mod checks;
@@ -18,6 +19,7 @@ pub mod gateway;
 pub mod goyaml;
 pub mod history;
 pub mod local;
+mod phrases;
 pub mod quorum;
 pub mod rules;
 pub mod snapshot;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skiff_proto::Resource;
 use skiff_proto::model::DeniedRequest;
+use skiff_proto::phrases::apiserver::names_webhook;
 use skiff_proto::resource::{
     CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS,
 };
@@ -47,12 +48,9 @@ fn denied(
         };
         format!("It may not {verb} {} (API group {group:?}) {scope}.", what.trim_end())
     };
-    let lines: BTreeSet<_> = facts
-        .denials(here, account)?
-        .iter()
-        .filter(|request| counts(request))
-        .map(describe)
-        .collect();
+    let requests: Vec<&DeniedRequest> =
+        facts.denials(here, account)?.iter().filter(|request| counts(request)).collect();
+    let lines: BTreeSet<_> = requests.iter().copied().map(describe).collect();
     lines.first()?;
     let facts = facts.quiet();
     let bindings = facts.each(&ROLE_BINDINGS, here).chain(facts.each(&CLUSTER_ROLE_BINDINGS, ""));
@@ -74,7 +72,7 @@ fn denied(
     });
     let finding = Cause::Forbidden
         .at(&stub(&SERVICE_ACCOUNTS, "ServiceAccount", here, account), "is denied API requests");
-    let scope = lines.iter().any(|line| line.ends_with("at the cluster scope.")).then_some(
+    let scope = requests.iter().any(|request| request.namespace.is_empty()).then_some(
         " The cluster scope needs a ClusterRoleBinding. A RoleBinding covers one namespace, also for a ClusterRole.",
     );
     Some(finding.evidence(lines).evidence(hints).fix(format!(
@@ -242,7 +240,7 @@ pub fn failed_webhook(facts: Facts<'_>, message: &str) -> Option<Finding> {
     let mut all =
         lists.flat_map(|plural| facts.quiet().each(&Resource::new(ADMISSION, "v1", plural), ""));
     let named = all.find(|one| {
-        items(&one["webhooks"]).iter().any(|hook| message.contains(&hook["name"].to_string()))
+        items(&one["webhooks"]).iter().any(|hook| names_webhook(message, text(hook, &["name"])))
     })?;
     explain_extension(facts, named)
 }

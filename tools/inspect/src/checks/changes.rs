@@ -10,6 +10,7 @@ use skiff_proto::model::{
 use skiff_proto::resource::{HORIZONTAL_POD_AUTOSCALERS, PODS};
 
 use super::{Cause, ContainerLog, Facts, Finding};
+use crate::advice::Advice;
 use crate::change::{self, age_seconds};
 use crate::fields::{Reference, ago, items, name, namespace, text, time, uid};
 use crate::finding::RecentChange;
@@ -106,7 +107,7 @@ pub fn add(facts: Facts<'_>, finding: &mut Finding, affected: &[Reference]) {
 }
 
 fn suspect_changes(finding: &mut Finding) {
-    if finding.fix == super::container::READ_LOG {
+    if finding.advice == Some(Advice::ReadContainerLog) {
         finding.fix = "Undo the recent change below, or else correct the error in the log.".into();
     }
     finding.causes.iter_mut().for_each(suspect_changes);

@@ -4,6 +4,7 @@ use serde_json::Value;
 use skiff_proto::resource::NODES;
 
 use super::{Cause, Facts, Finding};
+use crate::advice::Advice;
 use crate::fields::{condition, is_ready, items, text};
 
 /// The reason of every such condition, so that this also shows those of later versions.
@@ -30,11 +31,12 @@ fn finding(node: &Value, condition: &Value) -> Finding {
         PROXY => (Cause::ComponentDown, "cannot update its Service rules"),
         _ => (Cause::ComponentDown, "has a failing component"),
     };
-    let fix = match kind {
-        HOST => "Apply that fix on the node. `sudo skiff check` there tests it.",
-        _ => "Resolve this error on the node, where skiff's log has the details.",
-    };
-    cause.at(node, format!("{summary} ({kind})")).evidence([text(condition, &["message"])]).fix(fix)
+    let finding =
+        cause.at(node, format!("{summary} ({kind})")).evidence([text(condition, &["message"])]);
+    match kind {
+        HOST => finding.fix("Apply that fix on the node. `sudo skiff check` there tests it."),
+        _ => finding.advise(Advice::ResolveComponentError),
+    }
 }
 
 /// Without the ingress and NetworkPolicies, which have their own checks.

@@ -8,7 +8,7 @@ use skiff_proto::model::{DroppedConnection, FailedLookup, Records, RouteResponse
 use skiff_proto::resource::{NETWORK_POLICIES, NODES, PODS, SERVICES};
 
 use super::logs::complaint;
-use super::references::{is_similar, join, missing, stub};
+use super::references::{is_similar, join, missing, namesakes, stub};
 use super::{Cause, Facts, Finding, dependency, local, policy, service};
 use crate::fields::{ago, backends, is_ready, items, name, namespace, selects, text};
 
@@ -187,8 +187,9 @@ fn unresolved(facts: Facts<'_>, pod: &Value, lookup: &FailedLookup) -> Finding {
     let mut labels = host.split('.').take(2);
     let meant = labels.find(|label| facts.find(&SERVICES, here, label).is_some());
     let elsewhere = || {
-        let absent = missing(facts, &SERVICES, "Service", here, host.split('.').next()?)?;
-        absent.evidence.into_iter().find(|hint| hint.starts_with("It exists"))
+        let wanted = host.split('.').next()?;
+        missing(facts, &SERVICES, "Service", here, wanted)?;
+        namesakes(facts, &SERVICES, here, wanted).into_iter().next()
     };
     if let Some(meant) = meant {
         return finding.evidence([format!("Its namespace has the Service {meant}.")]).fix(

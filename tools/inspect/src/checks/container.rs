@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use skiff_proto::phrases::kubelet::{ProbeFailure, is_killed_by_probe, is_pull_failure};
 use skiff_proto::resource::NODES;
 
 use super::service::{Endpoint, closed_port};
@@ -10,6 +11,7 @@ use super::{
     Cause, ContainerLog, Facts, Finding, access, component, connections, dependency, files,
     host_port, image, local, node, outside, pod, policy, references, storage, usage, variables,
 };
+use crate::advice::Advice;
 use crate::fields::{
     condition, has_ended, items, namespace, number, port_number, quantity, text, time,
 };
@@ -26,7 +28,6 @@ const DNS_ERRORS: [&str; 9] = [
     "no servers",
     "dns",
 ];
-pub const READ_LOG: &str = "Correct the error in the container's log.";
 /// The reason of a container that was running at a reboot, or when its cluster was cloned.
 const ENDED_WITH_NODE: &str = "Unknown";
 /// The runtime needs about this much to start a container.
@@ -160,8 +161,9 @@ impl Container<'_> {
         }
         asides.retain(|aside| !finding.includes(aside));
         let mut finding = finding.evidence(asides.iter().map(Finding::aside));
-        if finding.fix == READ_LOG && !asides.is_empty() {
-            finding.fix = format!("Check what is listed above. Otherwise: {READ_LOG}");
+        if finding.advice == Some(Advice::ReadContainerLog) && !asides.is_empty() {
+            let fix = format!("Check what is listed above. Otherwise: {}", finding.fix);
+            finding = finding.fix(fix);
         }
         if finding.has_failed_cause() { finding.fix("").in_progress(false) } else { finding }
     }
@@ -217,8 +219,7 @@ impl Container<'_> {
         match reason {
             "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName" => {
                 let wanted = text(self.spec, &["image"]);
-                let is_cause =
-                    |event: &&str| event.starts_with("Failed to pull") && event.contains(wanted);
+                let is_cause = |event: &&str| is_pull_failure(event, wanted);
                 let message = self.messages("Failed").find(is_cause).unwrap_or(message);
                 image::explain(self.facts, self.pod, self.spec, reason, message)
             }
@@ -283,8 +284,7 @@ impl Container<'_> {
             let finding = self
                 .finding(Cause::Sandbox, "cannot set up its sandbox and network")
                 .evidence([message]);
-            return finding
-                .fix("Change what the message names, or read skiff's log on the pod's node.");
+            return finding.advise(Advice::ResolveSandboxError);
         }
         match facts.event(pod, &["FailedAttachVolume", "FailedMount", "FailedMapVolume"]) {
             // Images are pulled after the volumes are mounted.
@@ -320,9 +320,7 @@ impl Container<'_> {
             .into_iter()
             .filter(|kind| self.spec[format!("{kind}Probe")].is_object());
         let killer = probes.clone().find(|kind| {
-            self.messages("Killing")
-                .next()
-                .is_some_and(|why| why.contains(&format!("{kind} probe")))
+            self.messages("Killing").next().is_some_and(|why| is_killed_by_probe(why, kind))
         });
         let finding = if reason == "OOMKilled" || (did_not_start && is_tiny) {
             self.finding(Cause::OutOfMemory, format!("runs out of memory in its container {name}")).evidence(&limit).fix(match limit {
@@ -349,13 +347,16 @@ impl Container<'_> {
                 format!("has a container, {name}, that exits with code {code}"),
             );
             let is_read_only = self.spec["securityContext"]["readOnlyRootFilesystem"] == true;
-            finding.evidence(limit.filter(|_| code == 137)).evidence(is_read_only.then_some("It has readOnlyRootFilesystem.")).fix(match code {
-                0 | 137 | 143 if probes.next().is_some() => "Check whether the program ends by itself, or is stopped for a failed probe or for lack of memory.",
-                0 => "The program finishes, so it is restarted. Keep it in the foreground, or run it as a Job.",
-                126 | 127 => "Check that the command exists in the image and is executable.",
-                137 => "It got SIGKILL. Raise resources.limits.memory if the program is near it, or find what sends the signal.",
-                _ => READ_LOG,
-            })
+            let finding = finding
+                .evidence(limit.filter(|_| code == 137))
+                .evidence(is_read_only.then_some("It has readOnlyRootFilesystem."));
+            match code {
+                0 | 137 | 143 if probes.next().is_some() => finding.fix("Check whether the program ends by itself, or is stopped for a failed probe or for lack of memory."),
+                0 => finding.fix("The program finishes, so it is restarted. Keep it in the foreground, or run it as a Job."),
+                126 | 127 => finding.fix("Check that the command exists in the image and is executable."),
+                137 => finding.fix("It got SIGKILL. Raise resources.limits.memory if the program is near it, or find what sends the signal."),
+                _ => finding.advise(Advice::ReadContainerLog),
+            }
         };
         let restarts = match number(&self.status["restartCount"]) {
             0 => String::new(),
@@ -389,7 +390,8 @@ impl Container<'_> {
     fn probe(&self, kind: &str, summary: String) -> (Finding, bool) {
         let probe = &self.spec[format!("{kind}Probe")];
         let failure =
-            self.messages("Unhealthy").find(|message| message.to_lowercase().starts_with(kind));
+            self.messages("Unhealthy").find_map(|message| ProbeFailure::parse(message, kind));
+        let message = failure.map(|failure| failure.message);
         let finding = self.finding(Cause::Probe, summary);
         let Some(action) =
             ["httpGet", "tcpSocket", "grpc"].into_iter().find_map(|field| probe.get(field))
@@ -397,8 +399,8 @@ impl Container<'_> {
             return (
                 finding
                     .evidence([format!("The probe runs {}.", probe["exec"]["command"][0])])
-                    .evidence(failure)
-                    .fix(match failure.is_some_and(|message| message.contains("not found")) {
+                    .evidence(message)
+                    .fix(match failure.is_some_and(ProbeFailure::lacks_command) {
                         true => "The image lacks the probe's command. Use another, or httpGet or tcpSocket.",
                         false => "Check the probe's command, and read the container's log.",
                     }),
@@ -410,7 +412,7 @@ impl Container<'_> {
             .map_or("connects to".to_owned(), |path| format!("requests {path} on"));
         let finding = finding
             .evidence([format!("The probe {what} port {}.", action["port"])])
-            .evidence(failure);
+            .evidence(message);
         let Some(port) = port_number(self.pod, &action["port"]) else {
             return (finding.evidence(["The container declares no port with this name."]), true);
         };
@@ -477,12 +479,12 @@ impl Container<'_> {
 }
 
 /// For the HTTP status in the message of a failed probe.
-fn status_fix(message: &str) -> &'static str {
-    match message.rsplit_once("statuscode: ").map(|(_, status)| status.trim()) {
-        Some("400" | "421") => {
+fn status_fix(failure: ProbeFailure<'_>) -> &'static str {
+    match failure.http_status() {
+        Some(400 | 421) => {
             "The probe sends the pod's address as its Host, in plain HTTP. Set a Host in its httpHeaders, or its scheme to HTTPS."
         }
-        Some("401" | "403") => {
+        Some(401 | 403) => {
             "Probe a path that needs no login, or send the credentials in httpHeaders."
         }
         _ => "",

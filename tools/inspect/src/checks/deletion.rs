@@ -6,6 +6,7 @@ use serde_json::Value;
 use skiff_proto::resource::{JOBS, PODS, REPLICA_SETS};
 
 use super::{Cause, Facts, Finding, pod};
+use crate::advice::Advice;
 use crate::fields::{
     condition, has_ended, is_owned_by, is_terminating, items, name, namespace, text, time,
 };
@@ -101,9 +102,8 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
         |finalizer: &&str| finalizer.starts_with("kubernetes.io/") || !finalizer.contains('/');
     let finalizer = finalizers(object).min_by_key(is_built_in);
     match finalizer {
-        None => Cause::Deletion.at(object, "is shutting down")
-            .fix(if is_recent { "" } else { "Its grace period is over. Read skiff's log on its node." })
-            .in_progress(is_recent),
+        None if is_recent => Cause::Deletion.at(object, "is shutting down").in_progress(true),
+        None => Cause::Deletion.at(object, "is shutting down").advise(Advice::InspectSlowShutdown),
         Some("foregroundDeletion") => waiting_for("waits for the objects that it owns to be deleted", &|other| is_owned_by(other, object)),
         Some("kubernetes.io/pvc-protection") => {
             let pods = facts.each(&PODS, namespace(object));

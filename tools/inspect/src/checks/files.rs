@@ -100,6 +100,7 @@ impl<'a> Context<'a> {
         let translated = self.translate_crun_error(line);
         let line = translated.as_deref().unwrap_or(line);
         let lower = line.to_lowercase();
+        // The texts and names of errno values, as C, Go, Node.js and others print them.
         let has = |words: &[&str]| words.iter().any(|word| lower.contains(word));
         if has(&["read-only file system", "erofs"]) {
             self.read_only(line)

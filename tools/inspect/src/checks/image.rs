@@ -5,10 +5,9 @@ use skiff_proto::resource::{NODES, SECRETS, SERVICE_ACCOUNTS};
 
 use super::references::{is_similar, join, missing};
 use super::{Cause, Facts, Finding};
+use crate::advice::Advice;
 use crate::fields::{items, namespace, text};
-
-pub const TRUST_REGISTRY: &str =
-    "Add the registry's CA or its http:// endpoint to registries.yaml on the nodes.";
+use crate::phrases::PullFailure;
 
 pub fn explain(
     facts: Facts<'_>,
@@ -48,45 +47,38 @@ pub fn explain(
             text(account, &["metadata", "name"])
         ))
     }));
+    let failure = PullFailure::find(message);
     // The node's copy is no way around a registry's refusal.
     let is_present = container["imagePullPolicy"] == "Always"
-        && !message.contains("denied")
+        && failure != Some(PullFailure::Denied)
         && similar.iter().any(|other| {
             other.trim_end_matches(":latest").ends_with(image.trim_end_matches(":latest"))
         });
-    Cause::Image
+    let finding = Cause::Image
         .at(pod, format!("cannot get the image {image}"))
         .evidence([message])
         .evidence(secrets)
         .evidence((!similar.is_empty()).then(|| format!("Its node has: {}.", join(&similar))))
-        .fix(if is_present {
-            "To use the node's copy, change imagePullPolicy from Always to IfNotPresent.".to_owned()
-        } else if reason == "ErrImageNeverPull" {
+        .shared(format!("{image} {}", pod["spec"]["imagePullSecrets"]));
+    match (reason, failure) {
+        _ if is_present => finding
+            .fix("To use the node's copy, change imagePullPolicy from Always to IfNotPresent."),
+        ("ErrImageNeverPull", _) => {
             let import = skiff_command::admin("image import --all-nodes FILE");
-            format!(
+            finding.fix(format!(
                 "The pull policy is Never. Correct the image's name, or load it with `{import}`."
-            )
-        } else {
-            pull_fix(reason, message).to_owned()
-        })
-        .shared(format!("{image} {}", pod["spec"]["imagePullSecrets"]))
-}
-
-fn pull_fix(reason: &str, message: &str) -> &'static str {
-    let message = message.to_lowercase();
-    let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
-    match reason {
-        "InvalidImageName" => "Correct the image's name.",
-        _ if has(&["denied", "unauthorized", "forbidden"]) => {
-            "Check the image's name. For a private image, add a Secret to imagePullSecrets."
+            ))
         }
-        _ if has(&["not found", "manifest unknown"]) => {
-            "Correct the image's name or tag, or push the image."
+        ("InvalidImageName", _) => finding.fix("Correct the image's name."),
+        (_, Some(PullFailure::Denied)) => finding
+            .fix("Check the image's name. For a private image, add a Secret to imagePullSecrets."),
+        (_, Some(PullFailure::NotFound)) => {
+            finding.fix("Correct the image's name or tag, or push the image.")
         }
-        _ if has(&["certificate", "http response to https"]) => TRUST_REGISTRY,
-        _ => {
+        (_, Some(PullFailure::Untrusted)) => finding.advise(Advice::TrustRegistry),
+        (_, None) => finding.fix(
             "Check the image's name, and that the node can reach the registry. \
-             If it needs a proxy, set HTTPS_PROXY in its /etc/skiff/proxy.env and restart skiff."
-        }
+             If it needs a proxy, set HTTPS_PROXY in its /etc/skiff/proxy.env and restart skiff.",
+        ),
     }
 }

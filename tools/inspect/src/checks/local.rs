@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skiff_proto::resource::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS};
 
-use super::{Cause, Facts, Finding, image, node, pod, scheduling};
+use super::{Cause, Facts, Finding, pod};
+use crate::advice::{Advice, LocalTerms};
 use crate::fields::{condition, items, namespace, text};
+use crate::finding::shorten;
 use crate::local::LocalCluster;
+use crate::phrases::is_unmapped_id;
 
 /// The names that other tools give this machine.
 const FOREIGN_HOST_NAMES: [&str; 4] = [
@@ -23,58 +26,42 @@ pub fn adapt(facts: Facts<'_>, mut finding: Finding) -> Finding {
         return finding;
     };
     finding.causes = finding.causes.into_iter().map(|cause| adapt(facts, cause)).collect();
-    match fix(facts.quiet(), local, &finding) {
-        Some(fix) => finding.fix(fix),
-        None => finding,
+    if finding.is_fix_local {
+        return finding;
     }
+    if let Some(fix) = fix(facts.quiet(), local, &finding) {
+        finding.fix = shorten(&fix);
+        finding.is_fix_local = true;
+    }
+    finding
 }
 
 fn fix(facts: Facts<'_>, local: &LocalCluster, finding: &Finding) -> Option<String> {
-    let Finding { object, cause, fix, .. } = finding;
-    let log = || {
-        let node = match &*object.kind {
-            "Node" => &*object.name,
-            "Pod" => {
-                facts.find(&PODS, &object.namespace, &object.name)?["spec"]["nodeName"].as_str()?
-            }
-            _ => return None,
-        };
-        Some(local.machine.log_file(node).display().to_string())
+    let start = skiff_command::cluster("start").arg(&local.name).words("--node agent-N");
+    let terms = LocalTerms {
+        log: node_of(facts, finding).map(|node| local.machine.log_file(node).display().to_string()),
+        new_agent: format!("an agent with `{start}`"),
+        registries_file: local.registries_file.display().to_string(),
     };
-    let add_agent = || {
-        let start = skiff_command::cluster("start").arg(&local.name).words("--node agent-N");
-        format!("an agent with `{start}`")
-    };
-    Some(match cause {
-        _ if fix.starts_with(&local.heal()) => return None,
-        Cause::NodePath => format!("{} Otherwise: {fix}", local.heal()),
-        _ if fix == node::CHECK_RUNTIME => return None,
-        _ if fix == node::CHECK_LOG => format!("{fix} Its log is {}.", log()?),
-        Cause::NodeDown if fix == node::CHECK_PATH => {
-            format!("{} Otherwise: {fix} Its log is {}.", local.heal(), log()?)
+    let heal = local.heal();
+    Some(match (finding.cause, &finding.advice) {
+        (Cause::NodePath, _) => format!("{heal} Otherwise: {}", finding.fix),
+        (_, Some(advice @ Advice::OpenApiPath)) => {
+            format!("{heal} Otherwise: {}", advice.render(Some(&terms)))
         }
-        Cause::NodeDown => format!("{} Otherwise read {}.", local.heal(), log()?),
-        _ if fix == node::CHECK_HOST => {
-            format!("Run `skiff check --rootless`, and read {}.", log()?)
-        }
-        _ if fix == node::FREE_DISK => {
-            "The nodes share this machine's disk. Free some space on it.".to_owned()
-        }
-        _ if fix == image::TRUST_REGISTRY => format!(
-            "Add the registry's CA or its http:// endpoint to {}. Write the path of a CA file as a node sees it.",
-            local.registries_file.display()
-        ),
-        _ if fix.contains("skiff's log") => fix.replace("skiff's log", &log()?),
-        Cause::Unschedulable | Cause::TooLarge => fix
-            .replace(scheduling::JOIN_NODE, &format!("Add {}.", add_agent()))
-            .replace("Add a node,", &format!("Add {},", add_agent()))
-            .replace("add a larger node", &format!("add {}", add_agent()))
-            .replace(
-                ", or add a node that has enough.",
-                ". Every node has the size of this machine.",
-            ),
+        (_, Some(advice)) => advice.render(Some(&terms)),
+        (Cause::NodeDown, None) => format!("{heal} Otherwise read {}.", terms.log?),
         _ => return None,
     })
+}
+
+fn node_of<'a>(facts: Facts<'a>, finding: &'a Finding) -> Option<&'a str> {
+    let object = &finding.object;
+    match &*object.kind {
+        "Node" => Some(&object.name),
+        "Pod" => facts.find(&PODS, &object.namespace, &object.name)?["spec"]["nodeName"].as_str(),
+        _ => None,
+    }
 }
 
 /// A better explanation for a container that cannot start.
@@ -86,8 +73,8 @@ pub fn start_failure(facts: Facts<'_>, pod: &Value, problem: &Finding) -> Option
             .or_else(|| unmapped_in_image(facts, pod, problem))
             .or_else(|| {
                 let path = shadowed_path(facts, pod).filter(|_| problem.cause != Cause::Sandbox)?;
-                let fix = if problem.cause == Cause::Mount { "" } else { &problem.fix };
-                Some(problem.clone().fix(fix).because([path]))
+                let finding = problem.clone().because([path]);
+                Some(if problem.cause == Cause::Mount { finding.fix("") } else { finding })
             }),
         _ => None,
     }
@@ -147,13 +134,8 @@ fn needs_root(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
 
 /// The runtime's error for an image whose user, or the owner of one of its files, has no mapping.
 fn unmapped_in_image(facts: Facts<'_>, pod: &Value, problem: &Finding) -> Option<Finding> {
-    const CALLS: [&str; 4] = ["chown", "setuid", "setgid", "setgroups"];
     let max = facts.local()?.max_id?;
-    let message = problem.evidence.iter().find(|line| {
-        let line = line.to_lowercase();
-        line.contains("has no id above")
-            || (line.contains("invalid argument") && CALLS.iter().any(|call| line.contains(call)))
-    })?;
+    let message = problem.evidence.iter().find(|line| is_unmapped_id(line))?;
     Some(unmapped_id(pod, max).evidence([message]))
 }
 

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::container::READ_LOG;
 use super::{Cause, ContainerLog, Facts, Finding, files, storage, variables};
+use crate::advice::Advice;
 use crate::fields::items;
 
 /// A program that has been silent for this long has stopped reporting its errors.
@@ -95,7 +95,10 @@ pub fn failure(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
         }
         Some(cause) => facts.warn(cause),
         None if is_failing && reports_errors(facts.quiet().log(pod, &latest)) => {
-            facts.warn(Finding { log, ..Cause::LoggedErrors.at(pod, summary) }.fix(READ_LOG));
+            facts.warn(
+                Finding { log, ..Cause::LoggedErrors.at(pod, summary) }
+                    .advise(Advice::ReadContainerLog),
+            );
         }
         None => {}
     }

@@ -3,28 +3,15 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
+use skiff_proto::model::{FIREWALL_COMMANDS, FIREWALL_WARNING, NETWORK_WARNING};
+use skiff_proto::phrases::apiserver::is_node_unreachable;
+use skiff_proto::phrases::kubelet::NotReady;
 use skiff_proto::resource::NODES;
 
 use super::{Cause, Facts, Finding, component, expiry, ingress, local, path};
+use crate::advice::Advice;
 use crate::fields::{condition, is_ready, items, name, number, text};
 use crate::snapshot::Query;
-
-pub const CHECK_HOST: &str = "Run `sudo skiff check` on the node.";
-pub const FREE_DISK: &str = "Free disk space on the node, for example with `skiff image prune`.";
-pub const CHECK_PATH: &str = "Let the node connect to the servers' API port, which is 6443 by default. Check the firewalls and routes between them, the node's --server, and both clocks.";
-pub const CHECK_LOG: &str = "Read skiff's log on the node, which shows what its requests wait for or why they fail. Check the load of the servers, and upgrade the node if it runs an earlier version.";
-pub const CHECK_RUNTIME: &str = "Restart skiff on the node, which replaces its containerd. If you run containerd yourself, restart that.";
-
-const PRESSURES: [(&str, &str, &str); 3] = [
-    ("DiskPressure", "is low on disk space", FREE_DISK),
-    (
-        "MemoryPressure",
-        "is low on memory",
-        "Move pods to other nodes, or set memory requests and limits.",
-    ),
-    ("PIDPressure", "is low on process IDs", "Find the pod that starts too many processes."),
-];
 
 pub fn explain(facts: Facts<'_>, node: &Value) -> Option<Finding> {
     let mut all = problems(facts, node).into_iter();
@@ -60,9 +47,7 @@ fn unreachable(facts: Facts<'_>, node: &Value) -> Option<Finding> {
         && number(&status["daemonEndpoints"]["kubeletEndpoint"]["Port"]) > 0;
     let query =
         (has_kubelet && is_ready(node)).then(|| Query::Ingress { node: name(node).into() })?;
-    let error = facts.failure(query).filter(|error| {
-        (502..=504).contains(&error.code) || error.message.contains("error dialing backend")
-    })?;
+    let error = facts.failure(query).filter(|error| is_node_unreachable(error))?;
     Some(
         Cause::NodeDown
             .at(node, "does not respond to the API server, so logs and exec fail")
@@ -89,10 +74,10 @@ pub fn with_contact(facts: Facts<'_>, node: &Value, finding: Finding) -> Finding
         Some(error) => finding.evidence([format!("The API server cannot reach it: {error}")]),
         None if facts.has_tunnel(name(node)) => finding
             .evidence(["skiff runs there and is connected to the API server, but its heartbeats do not succeed."])
-            .fix(CHECK_LOG),
+            .advise(Advice::InspectHeartbeats),
         None if facts.quiet().ingress(node).is_some() => finding
             .evidence(["skiff runs there and responds to the API server, but its own requests do not arrive."])
-            .fix(CHECK_PATH),
+            .advise(Advice::OpenApiPath),
         None => finding,
     }
 }
@@ -101,7 +86,7 @@ pub fn with_contact(facts: Facts<'_>, node: &Value, finding: Finding) -> Finding
 pub fn stuck_runtime(facts: Facts<'_>, node: &str) -> Option<Finding> {
     let finding = Cause::NodeDown
         .at(facts.quiet().find(&NODES, "", node)?, "has a container runtime that does not respond");
-    facts.is_runtime_stuck(node).then(|| finding.fix(CHECK_RUNTIME))
+    facts.is_runtime_stuck(node).then(|| finding.advise(Advice::RestartRuntime))
 }
 
 /// The faults that affect all pods on a node, for the nodes of these pods.
@@ -137,13 +122,12 @@ fn network_problems(node: &Value) -> Vec<Finding> {
             finding.evidence([why]).fix("Set them on the host with `sysctl -w KEY=VALUE`.")
         });
     let network = network.into_iter().filter_map(|(message, cause, summary)| {
-        let has_commands = message?.contains("Run on the node");
-        let fix = if has_commands {
-            "Run those commands, and add them to the firewall's saved rules."
+        let finding = cause.at(node, summary).evidence(message);
+        Some(if message?.contains(FIREWALL_COMMANDS) {
+            finding.fix("Run those commands, and add them to the firewall's saved rules.")
         } else {
-            CHECK_HOST
-        };
-        Some(cause.at(node, summary).evidence(message).fix(fix))
+            finding.advise(Advice::CheckHost)
+        })
     });
     network.chain(sysctls).collect()
 }
@@ -152,10 +136,10 @@ pub fn rejects_pods(node: &Value) -> Option<Finding> {
     if let Some(not_ready) = condition(node, "Ready", "False") {
         let message = text(not_ready, &["message"]);
         let finding = Cause::NodeDown.at(node, "is not ready").evidence([message]);
-        return Some(finding.fix(match message.starts_with("container runtime is down") {
-            true => CHECK_RUNTIME,
-            false => "Run `sudo skiff check` on the node, and read skiff's log there.",
-        }));
+        return Some(match NotReady::parse(message) {
+            NotReady::RuntimeDown => finding.advise(Advice::RestartRuntime),
+            _ => finding.fix("Run `sudo skiff check` on the node, and read skiff's log there."),
+        });
     }
     if !is_ready(node) {
         let since = condition(node, "Ready", "Unknown")
@@ -166,12 +150,18 @@ pub fn rejects_pods(node: &Value) -> Option<Finding> {
                 .fix("Check that the host is on, that skiff runs there, and that it can reach a server. If it is permanently gone or was reinstalled, delete the Node."),
         );
     }
-    PRESSURES.into_iter().find_map(|(kind, summary, fix)| {
-        let pressure = condition(node, kind, "True")?;
-        Some(
-            Cause::NodePressure.at(node, summary).evidence([text(pressure, &["message"])]).fix(fix),
-        )
-    })
+    let pressure = |kind, summary| {
+        let message = text(condition(node, kind, "True")?, &["message"]);
+        Some(Cause::NodePressure.at(node, summary).evidence([message]))
+    };
+    if let Some(disk) = pressure("DiskPressure", "is low on disk space") {
+        return Some(disk.advise(Advice::FreeDisk));
+    }
+    if let Some(memory) = pressure("MemoryPressure", "is low on memory") {
+        return Some(memory.fix("Move pods to other nodes, or set memory requests and limits."));
+    }
+    let processes = pressure("PIDPressure", "is low on process IDs")?;
+    Some(processes.fix("Find the pod that starts too many processes."))
 }
 
 #[cfg(test)]
@@ -186,7 +176,7 @@ mod tests {
     use crate::snapshot::objects::Objects;
 
     /// The advice for a node that sends no heartbeats, but responds to the API server.
-    fn advice(has_tunnel: bool) -> String {
+    fn advice(has_tunnel: bool) -> Option<Advice> {
         let node = json!({
             "apiVersion": "v1",
             "kind": "Node",
@@ -199,12 +189,12 @@ mod tests {
         let mut objects = Objects::default();
         objects.observed.answers.insert(Query::Ingress { node: "n1".into() }, answer);
         let facts = Facts::new(&objects, SystemTime::now());
-        with_contact(facts, &node, Cause::NodeDown.at(&node, "is not ready")).fix
+        with_contact(facts, &node, Cause::NodeDown.at(&node, "is not ready")).advice
     }
 
     #[test]
     fn the_firewall_is_not_suspected_while_the_node_is_connected() {
-        assert_eq!(advice(true), CHECK_LOG);
-        assert_eq!(advice(false), CHECK_PATH);
+        assert_eq!(advice(true), Some(Advice::InspectHeartbeats));
+        assert_eq!(advice(false), Some(Advice::OpenApiPath));
     }
 }

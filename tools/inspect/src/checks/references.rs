@@ -56,19 +56,23 @@ pub fn missing(
     let similar = names.clone().filter(|other| is_similar(other, wanted)).take(3);
     let mut hints: Vec<_> =
         similar.map(|other| format!("{kind} {other} has a similar name.")).collect();
-    let everywhere =
-        facts.quiet().load(resource, "", Filter::Field("metadata.name", wanted.into()));
-    let namesakes = everywhere.into_iter().flat_map(|all| all.list(resource, ""));
-    let namesakes =
-        namesakes.filter(|other| name(other) == wanted && namespace(other) != here).take(3);
-    hints.extend(namesakes.map(|other| {
-        format!("It exists in the namespace {}, but not in {here}.", namespace(other))
-    }));
+    hints.extend(namesakes(facts, resource, here, wanted));
     if kind.ends_with("Class") && names.len() > 0 {
         hints.push(format!("The cluster has: {}.", join(names)));
     }
     let finding = Cause::Missing.at(&stub(resource, kind, here, wanted), "does not exist");
     Some(finding.evidence(hints).fix(format!("Create the {kind}, or correct the reference to it.")))
+}
+
+/// One sentence for each of up to three other namespaces that have an object of this name.
+pub fn namesakes(facts: Facts<'_>, resource: &Resource, here: &str, wanted: &str) -> Vec<String> {
+    let everywhere =
+        facts.quiet().load(resource, "", Filter::Field("metadata.name", wanted.into()));
+    let all = everywhere.into_iter().flat_map(|all| all.list(resource, ""));
+    let others = all.filter(|other| name(other) == wanted && namespace(other) != here).take(3);
+    others
+        .map(|other| format!("It exists in the namespace {}, but not in {here}.", namespace(other)))
+        .collect()
 }
 
 /// `source` names a ConfigMap or a Secret.

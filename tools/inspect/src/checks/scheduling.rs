@@ -3,50 +3,18 @@
 use serde_json::Value;
 use skiff_proto::Model;
 use skiff_proto::model::{NodeSelectorTerm, PodSpec, Taint};
+use skiff_proto::phrases::scheduler::{self, Unschedulable};
 use skiff_proto::placement::{NodeTerm, tolerates};
 use skiff_proto::quota::peak;
 use skiff_proto::resource::NODES;
 
 use super::references::is_similar;
 use super::{Cause, Facts, Finding, component, host_port, node, pod};
+use crate::advice::Advice;
 use crate::fields::{condition, items, name, pairs, quantity, text};
 
 /// The nodes that are named as evidence for one reason.
 const NAMED_NODES: usize = 3;
-
-pub const JOIN_NODE: &str = "Join a node to the cluster.";
-
-/// A fix for each of the scheduler's reasons, found by a part of its text.
-const FIXES: &[(&str, &str)] = &[
-    ("no nodes available", JOIN_NODE),
-    ("Too many pods", "Add a node, or raise --max-pods."),
-    (
-        "free ports",
-        "Use another hostPort, or a Service instead. Only one pod on a node can have a host port.",
-    ),
-    ("anti-affinity", "Add a node, or make the anti-affinity a preference."),
-    ("pod affinity", "Start the pods that the affinity selects, or correct its selector."),
-    ("topology spread", "Add or label nodes, or set whenUnsatisfiable to ScheduleAnyway."),
-    (
-        "PersistentVolume's node affinity",
-        "The pod must run on its volume's node. Make room on that node.",
-    ),
-    (
-        "persistent volumes to bind",
-        "Create a matching PersistentVolume, or use a StorageClass with a provisioner.",
-    ),
-    ("free storage", "Request less storage, or free some on a node."),
-];
-
-fn fixes(reasons: &str) -> String {
-    let capacity = reasons.contains("Insufficient").then(|| {
-        let describe = skiff_command::client("", "describe node");
-        format!("Lower the pod's requests, remove other pods, or add a larger node. What counts is the requests of all pods on a node, not their usage: see `{describe}`.")
-    });
-    let others = FIXES.iter().filter(|(words, _)| reasons.contains(words));
-    let all = capacity.as_deref().into_iter().chain(others.map(|(_, fix)| *fix));
-    all.collect::<Vec<_>>().join(" ")
-}
 
 pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
     let gates = items(&pod["spec"]["schedulingGates"]);
@@ -76,25 +44,27 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
         };
     };
     let message = text(unscheduled, &["message"]);
-    // What follows repeats the reasons for the preemption attempt.
-    let reasons = message.split(" preemption:").next().unwrap_or_default();
+    let reasons = scheduler::reasons(message);
     let finding = placement(facts, pod, &pod["spec"], "cannot be scheduled").unwrap_or_else(|| {
-        let dns =
-            reasons.contains("cluster DNS").then(|| component::on_any_node(facts, component::DNS));
+        let dns = reasons
+            .contains(&Unschedulable::NoClusterDns)
+            .then(|| component::on_any_node(facts, component::DNS));
         let finding = Cause::Unschedulable
             .at(pod, "cannot be scheduled")
-            .fix(fixes(reasons))
+            .advise(Advice::Schedule(reasons.clone()))
             .because(dns.unwrap_or_default());
-        if reasons.contains("PersistentVolume's node affinity") {
+        if reasons.contains(&Unschedulable::VolumeNodeAffinity) {
             let causes = super::storage::obstacles(facts, pod);
             if causes.is_empty() { finding } else { finding.fix("").because(causes) }
-        } else if reasons.contains("free ports") {
+        } else if reasons.contains(&Unschedulable::HostPort) {
             host_port::explain(facts, pod, finding)
         } else {
             finding
         }
     });
-    finding.evidence([reasons]).in_progress(pod["status"]["nominatedNodeName"].is_string())
+    finding
+        .evidence([scheduler::without_preemption(message)])
+        .in_progress(pod["status"]["nominatedNodeName"].is_string())
 }
 
 /// `required` has `nodeSelectorTerms`, or is null.
@@ -159,15 +129,15 @@ pub fn placement(facts: Facts<'_>, object: &Value, spec: &Value, summary: &str) 
     let too_large = peak(&typed, |resources| &resources.requests).into_iter().find_map(|(resource, wanted)| {
         let capacities = matching.iter().map(|node| (name(node), &node["status"]["allocatable"][&resource]));
         let (node, has) = capacities.max_by_key(|(_, has)| quantity(has)).filter(|(_, has)| quantity(has) < wanted.nanos())?;
-        let (cause, fix) = match wanted.value() {
-            cores @ 100.. if resource == "cpu" => (Cause::UnitSlip, format!("A number without a suffix counts whole CPUs. Write {cores}m for millicores.")),
-            _ => (Cause::TooLarge, "Lower the pod's requests, or add a node that has enough.".to_owned()),
+        let finding = match wanted.value() {
+            cores @ 100.. if resource == "cpu" => Cause::UnitSlip.at(object, summary).fix(format!("A number without a suffix counts whole CPUs. Write {cores}m for millicores.")),
+            _ => Cause::TooLarge.at(object, summary).advise(Advice::LowerRequests),
         };
         let has = has.as_str().unwrap_or("0");
         let defaults = object["metadata"]["annotations"]["kubernetes.io/limit-ranger"].as_str();
         let defaults = defaults.filter(|set| set.contains(&*resource));
         let defaults = defaults.map(|set| format!("That includes a default of a LimitRange ({set})."));
-        Some(cause.at(object, summary).evidence([format!("The pod requests {wanted} of {resource}. The largest node, {node}, has only {has}.")]).evidence(defaults).fix(fix))
+        Some(finding.evidence([format!("The pod requests {wanted} of {resource}. The largest node, {node}, has only {has}.")]).evidence(defaults))
     });
     let obstacle = |node: &&Value| {
         let mut taints =

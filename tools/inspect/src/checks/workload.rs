@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skiff_proto::Model;
 use skiff_proto::model::ResourceQuotaSpec;
+use skiff_proto::phrases::apiserver::names_quota;
 use skiff_proto::quota::Charge;
 use skiff_proto::resource::{
     CONTROLLER_REVISIONS, LIMIT_RANGES, PODS, PRIORITY_CLASSES, REPLICA_SETS, RESOURCE_QUOTAS,
@@ -216,7 +217,7 @@ pub fn rejection(facts: Facts<'_>, workload: &Value) -> Option<Finding> {
     let mut causes = prerequisites(facts, here, &template["spec"]);
     let quotas = facts
         .each(&RESOURCE_QUOTAS, here)
-        .filter(|quota| message.is_none_or(|of| of.contains(&format!("quota: {}", name(quota)))));
+        .filter(|quota| message.is_none_or(|of| names_quota(of, name(quota))));
     causes.extend(quotas.filter_map(|quota| exceeded(facts, quota, template)));
     causes.extend(message.and_then(|message| access::failed_webhook(facts, message)));
     let finding = Cause::Rejected.at(workload, "cannot create its pods").evidence(message);

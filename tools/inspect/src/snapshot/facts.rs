@@ -283,7 +283,7 @@ impl<'a> Facts<'a> {
     pub(crate) fn is_runtime_stuck(self, node: &str) -> bool {
         // The kubelet calls the runtime before it looks for the container.
         let query = Query::Container { node: node.into(), pod_uid: "-".into(), name: "-".into() };
-        self.failure(query).is_some_and(|status| status.message == NO_RESPONSE)
+        self.failure(query).is_some_and(|status| status.is(NO_RESPONSE))
             && self.silence(node).is_none()
     }
 

@@ -20,7 +20,8 @@ use super::objects::{Objects, parse_without_secrets};
 use crate::finding::{ContainerLog, shorten};
 use crate::local::LocalCluster;
 
-pub(super) const NO_RESPONSE: &str = "no response";
+/// The reason and code of a query that has timed out.
+pub(super) const NO_RESPONSE: (&str, u16) = ("NoResponse", 503);
 const LOG_LINES: i64 = 8;
 const LOG_BYTES: i64 = 64 << 10;
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -169,7 +170,7 @@ pub(super) async fn fetch_all(
                 _ => API_TIMEOUT,
             };
             let answer = tokio::time::timeout(limit, fetch(&*api, local.as_deref(), &query)).await;
-            let answer = answer.unwrap_or_else(|_| Err(Status::unavailable(NO_RESPONSE)));
+            let answer = answer.unwrap_or_else(|_| Err(Status::new(NO_RESPONSE, "no response")));
             (query, (answer, Instant::now()))
         }
     };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_proto::int_or_string::IntOrString;
 use skiff_proto::model::{Event, Pod, Probe, Service, ServicePort};
+use skiff_proto::phrases::kubelet::ProbeFailure;
 
 use super::packet::socket;
 use super::story::{End, Hop, count};
@@ -88,21 +89,20 @@ fn why_not_ready(pod: &Pod, events: &[Event]) -> Option<NotReady> {
 
 /// `HTTP 503 from :8080/healthz`
 fn failure(pod: &Pod, probe: &Probe, events: &[Event]) -> String {
-    let about = |event: &&Event| {
-        event.involved_object.uid == pod.metadata.uid
-            && event.message.starts_with("Readiness probe")
-    };
-    let last = events.iter().filter(about).max_by_key(|event| event.last_timestamp);
-    let message = last.map(|event| event.message.as_str()).unwrap_or_default();
-    let message = message.split_once(": ").map_or(message, |(_, what)| what).trim();
+    let own = events.iter().filter(|event| event.involved_object.uid == pod.metadata.uid);
+    let failures = own.filter_map(|event| {
+        Some((event.last_timestamp, ProbeFailure::parse(&event.message, "readiness")?))
+    });
+    let last = failures.max_by_key(|(time, _)| *time).map(|(_, failure)| failure);
+    let message = last.map(ProbeFailure::output).unwrap_or_default();
     let asked = match (&probe.http_get, &probe.tcp_socket, &probe.exec) {
         (Some(http), ..) => format!(":{}{}", http.port, http.path),
         (_, Some(tcp), _) => format!(":{}", tcp.port),
         (.., Some(exec)) => exec.command.join(" "),
         _ => String::new(),
     };
-    match message.rsplit_once("statuscode: ") {
-        Some((_, code)) => format!("HTTP {code} from {asked}"),
+    match last.and_then(ProbeFailure::http_status) {
+        Some(code) => format!("HTTP {code} from {asked}"),
         None if message.is_empty() => format!("no response from {asked}"),
         None => format!("{asked}: {}", message.lines().next().unwrap_or_default()),
     }

@@ -351,7 +351,7 @@ async fn within_pod(world: &World, origin: &Origin, mut endpoint: Endpoint, stor
     story.attempt = Some(origin.attempt(&endpoint.address, endpoint.port, "TCP"));
     let spec = NodeTraceSpec { pod: origin.pod.clone(), port: endpoint.port, ..Default::default() };
     let asked = world.ask(&origin.node, spec).await;
-    origin.told.trim_start_matches("Pod ").clone_into(&mut endpoint.pod);
+    endpoint.pod.clone_from(&origin.pod_name);
     endpoint.node.clone_from(&origin.node);
     let route = TracedRoute { device: "lo".to_owned(), ..TracedRoute::default() };
     let outcome = TraceOutcome { route: Some(route), ..TraceOutcome::default() };

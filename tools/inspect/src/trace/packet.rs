@@ -29,6 +29,7 @@ pub struct Origin {
     pub other: String,
     /// The uid of the pod that sends; empty: it is none.
     pub pod: String,
+    pub pod_name: String,
     /// The node's proxy connects in its place.
     pub relayed: bool,
     /// The sender is the node's ingress.
@@ -353,7 +354,7 @@ pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint]) -> Hop {
         details.extend(missing.chain(stale));
     }
     let passes = outcomes.iter().any(|outcome| outcome.verdict == "endpoint");
-    Hop::new("rules", format!("Node {node}"), says).with(details).passing(passes)
+    Hop::on_node("rules", node, says).with(details).passing(passes)
 }
 
 /// The stages behind the service's rules, one line for each endpoint; and why some are not reached.
@@ -579,7 +580,8 @@ mod tests {
     #[test]
     fn the_last_sentence_claims_no_more_than_was_seen() {
         let told = |leg: Leg, protocol| {
-            let mut story = Story { from: "X".into(), to: "Pod y".into(), ..Story::default() };
+            let mut story =
+                Story { from: "X".into(), to: "Pod y".into(), is_to_pod: true, ..Story::default() };
             finish(&mut story, &[leg], protocol);
             story.conclusion
         };

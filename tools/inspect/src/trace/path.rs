@@ -84,7 +84,7 @@ pub fn hop(legs: &[Leg]) -> Option<Hop> {
         (_, all) => format!("full-size packets reach {passing} of {}", count(all, "other node")),
     };
     let passes = legs.iter().any(|leg| !matches!(leg.path, Some(Path::Broken(_))));
-    Some(Hop::new("path", "Node network", says).with(details).with(fixes).passing(passes))
+    Some(Hop::on_node("path", "network", says).with(details).with(fixes).passing(passes))
 }
 
 #[cfg(test)]
@@ -115,7 +115,8 @@ mod tests {
                 path: Some(combine(one, other)),
                 ..Leg::default()
             };
-            let mut story = Story { from: "X".into(), to: "Pod y".into(), ..Story::default() };
+            let mut story =
+                Story { from: "X".into(), to: "Pod y".into(), is_to_pod: true, ..Story::default() };
             finish(&mut story, &[leg], "TCP");
             assert_eq!(format!("{} {}", story.reached, story.conclusion), expected);
         }

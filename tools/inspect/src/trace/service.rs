@@ -123,7 +123,7 @@ async fn through_proxy(
 ) {
     if let Some((node, outcome)) = passed_on(world, &origin, front, protocol(&backend)).await {
         let says = format!("forwards to node {node}, which owns the address");
-        story.push(Hop::new("rules", format!("Node {}", origin.node), says));
+        story.push(Hop::on_node("rules", &origin.node, says));
         if !depart(story, &origin.node, (&front.address, front.port), outcome) {
             return;
         }
@@ -148,7 +148,7 @@ async fn through_proxy(
     let (status, inside) = match asked {
         Ok(told) => told,
         Err(why) => {
-            story.push(Hop::new("rules", format!("Node {}", origin.node), "unknown"));
+            story.push(Hop::on_node("rules", &origin.node, "unknown"));
             story.fail(format!("Cannot trace the path: {why}"));
             return;
         }
@@ -156,7 +156,7 @@ async fn through_proxy(
     if status.outcomes.first().is_some_and(|outcome| outcome.verdict == "relayed") {
         let says = format!("{}: the proxy itself connects to an endpoint", status.proxy_mode);
         let detail = "the endpoint sees the node's IP, not the client's".to_owned();
-        story.push(Hop::new("rules", format!("Node {}", origin.node), says).with([detail]));
+        story.push(Hop::on_node("rules", &origin.node, says).with([detail]));
         if !is_served(&origin, &backend.service, front) {
             story.fail(dropped(&origin, &backend.service, front));
             return;
@@ -375,7 +375,7 @@ pub fn finish(story: &mut Story, legs: &[Leg], protocol: &str) {
         None => {
             story.reached = true;
             story.conclusion = match legs {
-                [only] if !only.endpoint.pod.is_empty() && !to.starts_with("Pod ") => {
+                [only] if !only.endpoint.pod.is_empty() && !story.is_to_pod => {
                     format!("{from} reaches {to} in pod {}", only.endpoint.pod)
                 }
                 [_] => format!("{from} reaches {to}"),
@@ -440,8 +440,12 @@ pub async fn to_pod(
     let (namespace, name) = world.place(name);
     let pod = async { world.one::<Pod>(resource::PODS, namespace, name).await };
     let (pod, origin) = tokio::try_join!(pod, origin(world, from))?;
-    let mut story =
-        Story { from: origin.told.clone(), to: format!("Pod {name}"), ..Story::default() };
+    let mut story = Story {
+        from: origin.told.clone(),
+        to: format!("Pod {name}"),
+        is_to_pod: true,
+        ..Story::default()
+    };
     let address = at.unwrap_or(&pod.status.pod_ip).to_owned();
     let mut origin = origin.towards(&address);
     let phase = &pod.status.phase;

@@ -28,6 +28,9 @@ pub struct Hop {
     /// The policies that block the request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<Reference>,
+    /// The node's name, if `object` is a node.
+    #[serde(skip)]
+    pub node: Option<String>,
 }
 
 /// A place where the way may end.
@@ -57,6 +60,9 @@ pub struct Attempt {
 pub struct Story {
     pub from: String,
     pub to: String,
+    /// `to` names a pod.
+    #[serde(skip)]
+    pub is_to_pod: bool,
     pub hops: Vec<Hop>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<End>,
@@ -92,6 +98,10 @@ impl Hop {
     pub fn new(stage: &'static str, object: impl Into<String>, says: impl Into<String>) -> Self {
         let (object, says) = (object.into(), says.into());
         Self { stage, object, says, passes: true, ..Self::default() }
+    }
+
+    pub fn on_node(stage: &'static str, node: &str, says: impl Into<String>) -> Self {
+        Self { node: Some(node.to_owned()), ..Self::new(stage, format!("Node {node}"), says) }
     }
 
     pub fn with(mut self, details: impl IntoIterator<Item = String>) -> Self {

@@ -141,7 +141,7 @@ pub fn render(story: &Story) -> String {
         next += stop.height() + END_GAP;
     }
     bottom = bottom.max(next.saturating_sub(END_GAP)) + INSET;
-    let node = story.hops.iter().find_map(|hop| hop.object.strip_prefix("Node "));
+    let node = story.hops.iter().find_map(|hop| hop.node.as_deref());
     let node = node.map_or_else(|| "NODE".to_owned(), |node| format!("NODE {node}"));
     for ((x, width), name) in [(CLIENT, "CLIENT"), (NODE, &*node), (PODS, "PODS")] {
         picture.lane(x, width, (top, bottom), name);
@@ -405,7 +405,7 @@ mod tests {
         let hops = [
             hop("service", "Service web", "10.43.0.10:80"),
             hop("endpoints", "EndpointSlices of web", "1 of 1"),
-            hop("rules", "Node n1", "nftables: to 10.42.0.5:8080"),
+            Hop::on_node("rules", "n1", "nftables: to 10.42.0.5:8080"),
             hop("route", "Routes", "through skiff0"),
             hop("pods", "Pods", "listens"),
         ];

@@ -85,7 +85,7 @@ pub async fn trace(
     let entry = match entry {
         Ok(entry) => entry,
         Err(why) => {
-            story.push(Hop::new("listener", format!("Node {node}"), "unknown"));
+            story.push(Hop::on_node("listener", &node, "unknown"));
             story.fail(format!("Cannot query the ingress on node {node}: {why}"));
             return Ok(story);
         }
@@ -189,7 +189,7 @@ pub async fn continue_at_gateway(world: &World, url: &Url, story: &mut Story) {
 }
 
 fn listener(node: &str, port: u16) -> Hop {
-    Hop::new("listener", format!("Node {node}"), format!("the ingress listens on port {port}"))
+    Hop::on_node("listener", node, format!("the ingress listens on port {port}"))
 }
 
 /// The rest of the way to a port of a node that the ingress does not have.
@@ -207,7 +207,7 @@ async fn without_ingress(
         return Ok(Story { condition: story.condition, ..owned });
     }
     story.attempt.iter_mut().for_each(|attempt| attempt.ends_at_ingress = false);
-    story.push(Hop::new("listener", format!("Node {node}"), listening(outcome)));
+    story.push(Hop::on_node("listener", node, listening(outcome)));
     story.fail(nobody(node, port, outcome));
     Ok(story)
 }
@@ -217,7 +217,7 @@ async fn leave(world: &World, client: &Origin, to: (&str, u16), story: &mut Stor
     match world.first_step(client, to, "TCP").await {
         Ok(outcome) => depart(story, &client.node, to, outcome),
         Err(why) => {
-            story.push(Hop::new("rules", format!("Node {}", client.node), "unknown"));
+            story.push(Hop::on_node("rules", &client.node, "unknown"));
             story.fail(format!("Cannot trace the path: {why}"));
             false
         }

@@ -213,6 +213,7 @@ impl World {
                     source: source.to_owned(),
                     other: other.map(|second| second.ip.clone()).unwrap_or_default(),
                     pod: pod.metadata.uid.clone(),
+                    pod_name: name.to_owned(),
                     ..Origin::default()
                 }
             }

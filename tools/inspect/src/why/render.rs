@@ -2,7 +2,7 @@
 
 use super::{Cause, Diagnosis, Finding, Problem, Survey, Verdict};
 use crate::fields::Reference;
-use crate::finding::{chain, label, line, render};
+use crate::finding::{chain, chain_with_label, label, line, render};
 
 const NAMED_OBJECTS: usize = 5;
 
@@ -12,11 +12,9 @@ fn unchecked(all: &[String]) -> String {
 
 fn warnings(all: &[Finding], here: &str) -> String {
     let warning = |finding: &Finding| {
-        let mut text = chain(finding, here, 0);
-        if finding.cause != Cause::Expiry {
-            text = text.replace("  Fix: ", "  If this is not intended: ");
-        }
-        format!("Warning: {text}")
+        let fix_label =
+            if finding.cause == Cause::Expiry { "Fix" } else { "If this is not intended" };
+        format!("Warning: {}", chain_with_label(finding, here, 0, fix_label))
     };
     all.iter().map(warning).collect()
 }
