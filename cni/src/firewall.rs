@@ -62,8 +62,6 @@ fn run(program: Program) -> Result<Result<String, String>, CniError> {
 
 #[cfg(test)]
 mod tests {
-    use nix::sched::{CloneFlags, unshare};
-
     use super::*;
 
     mod as_root {
@@ -74,7 +72,6 @@ mod tests {
         fn any_accepted_network_name_is_safe_in_a_comment() {
             let env = |key: &str| (key == "CNI_COMMAND").then(|| "STATUS".to_owned());
             let check = move || {
-                unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
                 let odd = (0..=255u8).map(|code| format!("a{}b", char::from(code)));
                 let mut accepted = 0;
                 for name in odd.chain((220..=240).map(|length| "n".repeat(length))) {
@@ -92,7 +89,7 @@ mod tests {
                 accepted
             };
             // Letters, digits, '.', '_' and '-', and the long names.
-            assert_eq!(std::thread::spawn(check).join().unwrap(), 65 + 21);
+            assert_eq!(skiff_test_support::netns::within_new(check), 65 + 21);
         }
     }
 }

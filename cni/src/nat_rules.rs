@@ -70,8 +70,6 @@ fn holds(message: &[u8], text: &str) -> bool {
 mod tests {
     use std::process::Command;
 
-    use nix::sched::{CloneFlags, unshare};
-
     use super::*;
 
     mod as_root {
@@ -79,8 +77,7 @@ mod tests {
 
         #[test]
         fn a_rule_of_iptables_is_found() {
-            let looked = std::thread::spawn(|| {
-                unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
+            skiff_test_support::netns::within_new(|| {
                 let iptables = |words: &str| {
                     let mut program = Command::new("iptables");
                     let ran = program.args(["-t", "nat"]).args(words.split(' ')).status();
@@ -98,7 +95,6 @@ mod tests {
                 iptables("-F POSTROUTING");
                 assert!(!look("ours", "MASQ"));
             });
-            looked.join().expect("holds");
         }
     }
 }

@@ -17,6 +17,7 @@ use skiff_proto::resource::{
     CONFIG_MAPS, EVENTS, GATEWAY_CLASSES, GATEWAYS, INGRESS_CLASSES, INGRESSES, LISTENER_SETS,
     NAMESPACES, SECRETS,
 };
+use skiff_test_support::wait::until_ok;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use x509_parser::oid_registry::OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER;
@@ -121,15 +122,14 @@ fn put_ingress(api: &FakeApi, namespace: &str, name: &str, host: &str) {
 
 /// Waits for an Event about an Ingress, and returns its message.
 async fn event(api: &FakeApi, name: &str, reason: &str) -> String {
-    for _ in 0..3000 {
-        let mut events = api.all(&EVENTS).into_iter();
-        let found = events.find(|e| e["involvedObject"]["name"] == name && e["reason"] == reason);
-        if let Some(event) = found {
-            return event["message"].to_string();
+    until_ok(async || {
+        let events = api.all(&EVENTS);
+        match events.iter().find(|e| e["involvedObject"]["name"] == name && e["reason"] == reason) {
+            Some(event) => Ok(event["message"].to_string()),
+            None => Err(format!("{name} has no Event {reason}: {events:#?}")),
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("{name} has no Event {reason}: {:#?}", api.all(&EVENTS));
+    })
+    .await
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,11 +16,11 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use skiff_ingress::Limits;
+use skiff_test_support::rerun;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::fixture::*;
-use crate::rerun;
 
 /// Open sockets of both ends are in this process; the usual limit is 1024.
 const SLOW_CLIENTS: usize = 300;

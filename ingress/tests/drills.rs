@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde_json::json;
 use skiff_ingress::Limits;
 use skiff_ingress::model::settings::Settings;
+use skiff_test_support::rerun;
 
 use crate::fixture::*;
-use crate::rerun;
 
 const DRILL: &str = "SKIFF_DRILL_PANIC";
 

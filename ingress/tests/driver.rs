@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_ingress::{Config, Server, run, run_on};
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 use tokio_util::sync::CancellationToken;
 
 use crate::fixture::*;
@@ -31,15 +32,6 @@ fn slice(endpoints: &[std::net::SocketAddr]) -> Value {
     );
     slice["metadata"]["labels"] = json!({"kubernetes.io/service-name": "web"});
     slice
-}
-
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !holds().await {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never {what}"));
 }
 
 #[tokio::test]

@@ -8,7 +8,5 @@ mod fixture;
 mod gateway;
 mod http;
 mod pipeline;
-#[path = "../../lib/kit/tests/support/rerun.rs"]
-mod rerun;
 mod route;
 mod tls;

@@ -12,8 +12,6 @@ mod pods_namespaces;
 mod pods_panics;
 mod pods_server;
 mod pods_worker;
-#[path = "../../lib/kit/tests/support/rerun.rs"]
-mod rerun;
 mod runtime_containers;
 mod runtime_exec_cleanup;
 mod runtime_images;

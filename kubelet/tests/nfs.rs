@@ -13,12 +13,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skiff_kubelet::Config;
 use skiff_kubelet::pod::downward::Facts;
-use skiff_kubelet::volume::Lookups;
 use skiff_kubelet::volume::claims::Claimed;
-use skiff_kubelet::volume::{self, MountedVolumes, Sources};
+use skiff_kubelet::volume::{self, Lookups, MountedVolumes, Sources};
 use skiff_proto::model::{NfsVolume, Pod};
-
-use crate::rerun;
+use skiff_test_support::netns::{self, ip};
+use skiff_test_support::rerun;
 
 const EXPORT: &str = "/tmp/export";
 /// What does not touch the server takes no time; the test fails when it waits for it.
@@ -189,7 +188,7 @@ struct Node(&'static str);
 
 impl Node {
     fn new(name: &'static str, number: u8) -> Self {
-        ip(&format!("netns add {name}"));
+        netns::add(name);
         ip(&format!("link add {name} type veth peer name eth0 netns {name}"));
         ip(&format!("addr add 10.9.{number}.1/24 dev {name}"));
         ip(&format!("link set {name} up"));
@@ -206,22 +205,12 @@ impl Node {
 
     /// Mounts the share there, for a pod.
     fn mount(&self, pod: &str) -> PathBuf {
-        let network = fs::File::open(format!("/run/netns/{}", self.0)).expect("a network");
         let dir = self.pod_dir(pod);
-        let work = move || {
-            nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).expect("enters");
+        netns::within(self.0, || {
             let volumes = set_up(&dir, share_of(SERVER), None).expect("mounts");
             volumes["share"].path.clone()
-        };
-        std::thread::spawn(work).join().expect("no panic")
+        })
     }
-}
-
-fn ip(args: &str) {
-    assert!(
-        Command::new("ip").args(args.split(' ')).status().expect("runs").success(),
-        "ip {args}"
-    );
 }
 
 /// The node that it was on is gone without a word, and comes back later.

@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use skiff_kubelet::ports::{ExecIo, Mount, Phase, Runtime, RuntimeError};
 use skiff_kubelet::runtime::Pause;
 use skiff_kubelet::runtime::handlers::Handler;
+use skiff_test_support::wait::until_ok;
 use tokio::sync::mpsc;
 
 use crate::support;
@@ -47,14 +48,12 @@ pub async fn assert_nothing_left(host: &Host) {
         .collect();
     assert!(left.is_empty(), "{left:?}");
     // The shim ends by itself after the last removal.
-    for _ in 0..3000 {
+    until_ok(async || {
         let ours = support::processes_of(&host.dir);
-        if ours.iter().all(|(_, command)| command.starts_with("containerd ")) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("{:?}", support::processes_of(&host.dir));
+        let only_containerd = ours.iter().all(|(_, command)| command.starts_with("containerd "));
+        if only_containerd { Ok(()) } else { Err(format!("{ours:?}")) }
+    })
+    .await;
 }
 
 /// Its task is deleted right after its end. Who looks meanwhile must not see one that never ran: it would be started

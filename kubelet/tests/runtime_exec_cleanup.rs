@@ -1,11 +1,12 @@
 //! Probes and hooks that are interrupted leave no processes. The first process of these containers
 //! is `sleep`, which reaps no orphans.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use skiff_kubelet::ports::{ExecIo, ExecPurpose, Phase, Runtime, RuntimeError};
 use skiff_kubelet::runtime::handlers::Shim;
 use skiff_kubelet::runtime::supervisor::Supervisor;
+use skiff_test_support::wait::{until, until_ok};
 
 use crate::runtime_containers::io;
 use crate::support::Host;
@@ -25,18 +26,14 @@ async fn run(
 
 /// Waits until the container's `sleep` programs have exactly these arguments.
 async fn wait_for_sleepers(host: &Host, id: &str, expected: &[&str]) {
-    let started = Instant::now();
-    loop {
+    until_ok(async || {
         let listing = host.exec(id, &["ps", "-o", "args"], None).await.0;
         let mut found: Vec<&str> =
             listing.lines().filter_map(|line| line.strip_prefix("sleep ")).collect();
         found.sort_unstable();
-        if found == expected {
-            return;
-        }
-        assert!(started.elapsed() < Duration::from_secs(60), "not {expected:?}:\n{listing}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        if found == expected { Ok(()) } else { Err(format!("not {expected:?}:\n{listing}")) }
+    })
+    .await;
 }
 
 /// Cancels the command once the sleepers run.
@@ -48,11 +45,8 @@ async fn cancel(host: &Host, id: &str, purpose: ExecPurpose, script: &str, sleep
 }
 
 async fn wait_for_cleanup(host: &Host) {
-    let started = Instant::now();
-    while std::fs::read_dir(host.dir.join("run/exec")).expect("a directory").count() > 0 {
-        assert!(started.elapsed() < Duration::from_secs(60), "an exec's directory stays");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let count = || std::fs::read_dir(host.dir.join("run/exec")).expect("a directory").count();
+    until("no exec has a directory", async || count() == 0).await;
 }
 
 async fn only_the_interrupted_command_is_killed(host: Host) {

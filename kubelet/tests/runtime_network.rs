@@ -6,8 +6,8 @@ use std::process::Command;
 
 use skiff_kubelet::network::{BuiltIn, Cni, Config};
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodRef, PortMapping};
+use skiff_test_support::rerun;
 
-use crate::rerun;
 use crate::support;
 
 /// A folder, and a process-wide network namespace: plugins are children of this process's threads.

@@ -7,6 +7,7 @@ use nix::unistd::Pid;
 use skiff_kubelet::ports::{ExecIo, Phase, Runtime};
 use skiff_kubelet::runtime::handlers::Handler;
 use skiff_kubelet::runtime::supervisor::Supervisor;
+use skiff_test_support::wait::until;
 
 use crate::runtime_containers::{assert_nothing_left, io};
 use crate::runtime_restart::install;
@@ -28,12 +29,7 @@ fn command_of(pid: u32) -> String {
 }
 
 async fn wait_for_exit(pid: u32) {
-    let exited = async {
-        while !command_of(pid).is_empty() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), exited).await.expect("the process exits");
+    until("the process exits", async || command_of(pid).is_empty()).await;
 }
 
 /// A node whose crun is a script that runs runc.

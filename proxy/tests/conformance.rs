@@ -13,8 +13,9 @@ use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::model::Protocol;
 use skiff_proxy::model::settings::Family;
 use skiff_proxy::policy::verdict::Connection;
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, Space, eventually};
+use crate::lab::{Lab, Space};
 use crate::policies;
 use crate::policies::cases::{self, Case, PORTS, Peer, Step, meets, objects, peers};
 use crate::policies::{agreed, apply, cluster, plans_of, policy, tracers};
@@ -232,7 +233,7 @@ fn in_force(lab: &Lab, api: &FakeApi, number: usize) {
     let mark = format!("step={number}");
     let pods = json!({"matchLabels": {"step": number.to_string()}});
     put(api, &policy("mark/mark", json!({ "podSelector": pods })));
-    eventually("the kernel has the policies", || {
+    block_until("the kernel has the policies", || {
         lab.node.run("nft list ruleset").matches(&format!("{mark}\"")).count() == 2
     });
 }
@@ -282,7 +283,7 @@ fn check_packets(cases: Vec<Case>) {
             number += 1;
             in_force(&lab, &api, number);
             let expected = pods.expected(step);
-            eventually(&format!("{}, step {number}", case.name), || {
+            block_until(&format!("{}, step {number}", case.name), || {
                 let reached = pods.reached(step.protocol, step.port);
                 if reached != expected {
                     let wrong: Vec<_> = reached.symmetric_difference(&expected).collect();

@@ -4,9 +4,9 @@ use serde_json::json;
 use skiff_proxy::backend::iptables::render::render_all;
 use skiff_proxy::kernel::conntrack::{Flow, stale};
 use skiff_proxy::model::table::Retired;
+use skiff_test_support::rerun;
 
 use crate::plan::{apply, node, send, service, settings, slice, story, table, web};
-use crate::rerun;
 
 const DRILL: &str = "SKIFF_DRILL_PANIC";
 

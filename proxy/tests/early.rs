@@ -10,9 +10,10 @@ use skiff_proto::model::{NodeTraceSpec, TraceOutcome};
 use skiff_proto::resource::SERVICE_CIDRS;
 use skiff_proxy::Mode;
 use skiff_proxy::diagnose::live::look;
+use skiff_test_support::wait::block_until;
 use socket2::{Domain, Socket, Type};
 
-use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, ask_udp, eventually, in_ipv6};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, ask_udp, in_ipv6};
 use crate::plan::{service, slice};
 use crate::ways::{TARGET, apply};
 
@@ -110,7 +111,7 @@ pub fn early_connections_succeed(mode: Mode) {
     let flow = lab.two.udp("10.43.0.7:53");
     assert!(ask_udp(&flow).is_err());
     // The external addresses are not the cluster's yet.
-    eventually("the SYNs to them reach the gateway", || leaked(&lab, "external") >= 6);
+    block_until("the SYNs to them reach the gateway", || leaked(&lab, "external") >= 6);
 
     let mut late = service(
         "late",
@@ -127,7 +128,7 @@ pub fn early_connections_succeed(mode: Mode) {
         let read = stream.read_to_string(&mut answer);
         assert!(answer.starts_with("one"), "{from} -> {to}: {read:?}");
     }
-    eventually("the UDP flow is answered", || ask_udp(&flow).is_ok());
+    block_until("the UDP flow is answered", || ask_udp(&flow).is_ok());
     assert_eq!(leaked(&lab, "cluster"), 0);
     assert!(!trace(&lab, "10.42.0.6", "10.43.0.7").unused_service_ip);
 }
@@ -140,7 +141,7 @@ fn the_rule_follows_the_service_cidrs(mode: Mode) {
     assert!(!is_dropped("10.44.0.7"));
     put_cidrs(&api, "on-the-lan", &["192.0.2.0/30"]);
     put_cidrs(&api, "more", &["10.44.0.0/16"]);
-    eventually("the added range has a rule", has_rule);
+    block_until("the added range has a rule", has_rule);
     assert!(is_dropped("10.44.0.7") && !is_dropped("192.0.2.2"));
     lab.node.run("ip address add 10.44.0.10/32 dev lo");
     assert!(!is_dropped("10.44.0.10"));
@@ -148,11 +149,11 @@ fn the_rule_follows_the_service_cidrs(mode: Mode) {
     assert_eq!(own.kind(), io::ErrorKind::ConnectionRefused);
 
     lab.node.run("nft flush ruleset");
-    eventually("the rule is restored", has_rule);
+    block_until("the rule is restored", has_rule);
     api.remove(&SERVICE_CIDRS, "", "more");
-    eventually("the rule is removed", || !has_rule());
+    block_until("the rule is removed", || !has_rule());
     put_cidrs(&api, "more", &["10.44.0.0/16"]);
-    eventually("the rule is back", has_rule);
+    block_until("the rule is back", has_rule);
     proxy.stop();
     lab.node.within(|| skiff_proxy::cleanup().map_err(io::Error::other)).unwrap();
     assert!(!has_rule());

@@ -11,16 +11,16 @@ use skiff_client::testing::FakeApi;
 use skiff_proxy::backend::Backend;
 use skiff_proxy::backend::iptables::Iptables;
 use skiff_proxy::{Config, Mode, backend};
+use skiff_test_support::rerun;
+use skiff_test_support::wait::block_until;
 use tokio_util::sync::CancellationToken;
 
-use crate::lab::{Lab, eventually};
-use crate::plan;
+use crate::lab::Lab;
 use crate::plan::{service, slice};
 use crate::policies::services::{deny, is_open, one_and_two, put, responds};
 use crate::policies::{pod, policy};
-use crate::rerun;
-use crate::ways;
 use crate::ways::{TARGET, apply};
+use crate::{plan, ways};
 
 with_rules!(
     services_that_make_no_sense_hold_up_no_other,
@@ -91,7 +91,7 @@ fn with_legacy_iptables() {
     let proxy = lab.start(&api, Mode::Iptables);
     assert!(answers("one") && !lab.node.run("nft list ruleset").contains("SKIFF"));
     apply(&api, &[slice("web", TARGET, &["10.42.0.6@n1"])]);
-    eventually("the endpoint has moved", || answers("two"));
+    block_until("the endpoint has moved", || answers("two"));
     proxy.stop();
 
     // What the driver does when the time has come, without waiting for it.
@@ -157,12 +157,12 @@ fn policies_that_make_no_sense_hold_up_no_other() {
     );
     let (_policies, _gate, ready) = lab.enforce(&api);
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
-    eventually("a list without anything that can be read allows nothing", || {
+    block_until("a list without anything that can be read allows nothing", || {
         !is_open(&lab.one, "10.42.0.6:8080")
     });
     assert!(responds(&lab.two, "10.42.0.5:8080"));
     put(&api, &[deny("shop/deny")]);
-    eventually("others are in force", || !is_open(&lab.two, "10.42.0.5:8080"));
+    block_until("others are in force", || !is_open(&lab.two, "10.42.0.5:8080"));
 }
 
 fn services_that_make_no_sense_hold_up_no_other(mode: Mode) {
@@ -249,13 +249,13 @@ fn a_restart_repairs_an_interrupted_write(mode: Mode) {
     let killed =
         rerun::command(&["ip", "netns", "exec", &lab.node.name]).stdout(Stdio::null()).spawn();
     let killed = Victim(killed.unwrap());
-    eventually("it writes", || match mode {
+    block_until("it writes", || match mode {
         Mode::Nftables => lab.node.run("nft list tables").contains("table ip skiff-proxy"),
         _ => killed.has_child(),
     });
     drop(killed);
     let _proxy = lab.start(&api, mode);
-    eventually("all is there", || lab.rules() == whole);
+    block_until("all is there", || lab.rules() == whole);
     assert!(lab.client.ask("10.43.0.10:80").unwrap().starts_with("one"), "{mode}");
 }
 

@@ -9,12 +9,13 @@ use skiff_host::file::{self, Survives};
 use skiff_host::program::set_default_timeout;
 use skiff_proto::resource::NETWORK_POLICIES;
 use skiff_proxy::Mode;
+use skiff_test_support::rerun;
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, RESPONSE_TIMEOUT, eventually};
+use crate::lab::{Lab, RESPONSE_TIMEOUT};
 use crate::node_health::get;
 use crate::plan::{service, slice};
 use crate::policies::services::{deny, is_open, one_and_two, put};
-use crate::rerun;
 use crate::ways::TARGET;
 
 /// Files beside the script decide what it does with a transaction. The sleep outlasts `eventually`.
@@ -54,7 +55,7 @@ impl Fault {
     }
 
     fn wait_until_triggered(self) {
-        eventually("nft has run", || !self.0.exists());
+        block_until("nft has run", || !self.0.exists());
     }
 }
 
@@ -86,23 +87,23 @@ fn the_proxy_reports_a_hung_nft_and_recovers() {
         "healthCheckNodePort": HEALTH_PORT, "ports": [{"name": "http", "port": 80, "nodePort": 30080}]});
     put(&api, &[service("web", spec), slice("web", TARGET, &["10.42.0.5@n1"])]);
     let _proxy = lab.start(&api, Mode::Nftables);
-    eventually("the node is healthy", || has_health_status(&lab, "200"));
+    block_until("the node is healthy", || has_health_status(&lab, "200"));
 
     let fault = Fault::start("hang");
     put(&api, &sticky_service("first", "10.43.0.11", 100));
-    eventually("the health check fails", || has_health_status(&lab, "503"));
+    block_until("the health check fails", || has_health_status(&lab, "503"));
     assert!(get(&lab, 10256, "/livez").starts_with("HTTP/1.1 503"));
     let problem = lab.problem.borrow().clone();
     assert!(problem.is_some_and(|problem| problem.contains("nft did not finish")));
     drop(fault);
-    eventually("the node is healthy again", || has_health_status(&lab, "200"));
-    eventually("the problem is cleared", || lab.problem.borrow().is_none());
-    eventually("the Service responds", || is_open(&lab.two, "10.43.0.11:80"));
+    block_until("the node is healthy again", || has_health_status(&lab, "200"));
+    block_until("the problem is cleared", || lab.problem.borrow().is_none());
+    block_until("the Service responds", || is_open(&lab.two, "10.43.0.11:80"));
 
     let fault = Fault::start("apply-and-hang-once");
     put(&api, &sticky_service("second", "10.43.0.12", 200));
     fault.wait_until_triggered();
-    eventually("the second Service responds", || is_open(&lab.two, "10.43.0.12:80"));
+    block_until("the second Service responds", || is_open(&lab.two, "10.43.0.12:80"));
 }
 
 #[test]
@@ -119,9 +120,9 @@ fn network_policies_report_a_hung_nft_and_recover() {
     let fault = Fault::start("hang");
     put(&api, &[deny("shop/deny")]);
     let message = format!("nft did not finish within {TIMEOUT:?} and was killed");
-    eventually("the node reports it", || gate.error().as_ref() == Some(&message));
+    block_until("the node reports it", || gate.error().as_ref() == Some(&message));
     drop(fault);
-    eventually("the report is cleared", || gate.error().is_none());
+    block_until("the report is cleared", || gate.error().is_none());
     assert!(!is_reachable());
 
     let fault = Fault::start("apply-and-hang-once");
@@ -129,7 +130,7 @@ fn network_policies_report_a_hung_nft_and_recover() {
     let spec = json!({"podSelector": {}, "ingress": [{"from": pods}], "egress": [{"to": pods}]});
     put(&api, &[crate::policies::policy("shop/allow", spec)]);
     fault.wait_until_triggered();
-    eventually("the policy is in force", is_reachable);
+    block_until("the policy is in force", is_reachable);
     api.remove(&NETWORK_POLICIES, "shop", "allow");
-    eventually("the next change is applied", || !is_reachable() && gate.error().is_none());
+    block_until("the next change is applied", || !is_reachable() && gate.error().is_none());
 }

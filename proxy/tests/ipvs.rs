@@ -8,14 +8,15 @@ use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::SERVICES;
 use skiff_proxy::Mode;
+use skiff_test_support::rerun;
+use skiff_test_support::wait::block_until;
 
 use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
 use crate::bypass::send_forged_packets;
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 use crate::plan::{service, slice, web};
 use crate::policies::builtins::egress_policies_cover_dns_and_ingress;
 use crate::policies::services::services_lead_to_pods_under_policies;
-use crate::rerun;
 use crate::ways::{
     TARGET, apply, connections_are_counted, every_way_over_ipv6, every_way_to_a_service,
     no_request_is_lost_while_endpoints_change, the_node_can_be_an_endpoint,
@@ -92,15 +93,15 @@ fn endpoints_change_and_nothing_stays(mode: Mode) {
     let seen = [ask(), ask()].map(|answer| answer[..3].to_owned());
     assert!(seen.contains(&"one".to_owned()) && seen.contains(&"two".to_owned()), "{seen:?}");
     apply(&api, &[slice("web", TARGET, &["10.42.0.6@n1"])]);
-    eventually("only pod two answers", || (0..4).all(|_| ask().starts_with("two")));
+    block_until("only pod two answers", || (0..4).all(|_| ask().starts_with("two")));
     let has_address = || lab.node.run("ip -o address show dev skiff-ipvs0").contains("10.43.0.11");
     let ports = json!([{"name": "http", "port": 80}]);
     let other = service("other", json!({"clusterIP": "10.43.0.11", "ports": ports}));
     apply(&api, &[other, slice("other", TARGET, &["10.42.0.5@n1"])]);
-    eventually("a new Service answers", || lab.client.ask("10.43.0.11:80").is_ok());
+    block_until("a new Service answers", || lab.client.ask("10.43.0.11:80").is_ok());
     assert!(has_address());
     api.remove(&SERVICES, "shop", "other");
-    eventually("its address goes with it", || !has_address());
+    block_until("its address goes with it", || !has_address());
     proxy.stop();
     assert!(lab.client.ask("10.43.0.10:80").is_ok(), "services stay when the proxy stops");
     let clean = || lab.node.within(|| skiff_proxy::cleanup().map_err(io::Error::other)).unwrap();

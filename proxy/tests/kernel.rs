@@ -14,17 +14,17 @@ use skiff_proxy::backend::nftables::element::text;
 use skiff_proxy::backend::nftables::ruleset::{self, Balancing, Ruleset, TABLE, remembering};
 use skiff_proxy::kernel::monitor::Monitor;
 use skiff_proxy::model::settings::Family;
+use skiff_test_support::wait::block_until;
 
 use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
-use crate::lab;
-use crate::lab::{Lab, ask_udp, eventually};
-use crate::plan;
+use crate::lab::{Lab, ask_udp};
 use crate::plan::{planned, service, slice, web};
 use crate::ways::{
     StopOnDrop, TARGET, apply, connections_are_counted, every_way_over_ipv6,
     every_way_to_a_service, no_request_is_lost_while_endpoints_change, services,
     the_node_can_be_an_endpoint,
 };
+use crate::{lab, plan};
 
 /// The Service of the plan, with the lab's pods behind it.
 fn web_on(endpoints: &[&str], spec: Value) -> Vec<Value> {
@@ -83,12 +83,12 @@ fn balancing_follows_the_endpoints(mode: Mode) {
     apply(&api, &web_on(&["10.42.0.5@n1", "10.42.0.6@n1"], json!({})));
     let _proxy = lab.start(&api, mode);
     let mut seen = BTreeSet::new();
-    eventually("both pods answer", || {
+    block_until("both pods answer", || {
         seen.insert(lab.client.ask("192.0.2.1:30080").unwrap()[..3].to_owned());
         seen.len() == 2
     });
     apply(&api, &[slice("web", TARGET, &["10.42.0.5@n1!unready", "10.42.0.6@n1"])]);
-    eventually("only pod two answers", || {
+    block_until("only pod two answers", || {
         (0..8).all(|_| lab.client.ask("10.43.0.10:80").unwrap().starts_with("two"))
     });
 }
@@ -106,9 +106,9 @@ fn a_service_that_nobody_serves_is_refused_at_once(mode: Mode) {
         assert!(is_refused(space.ask(target)), "{} -> {target}", space.name);
     }
     apply(&api, &[slice("web", TARGET, &["10.42.0.5@n1"])]);
-    eventually("it answers", || lab.client.ask("192.0.2.1:30080").is_ok());
+    block_until("it answers", || lab.client.ask("192.0.2.1:30080").is_ok());
     api.remove(&ENDPOINT_SLICES, "shop", "web-x");
-    eventually("it is refused again", || is_refused(lab.client.ask("192.0.2.1:30080")));
+    block_until("it is refused again", || is_refused(lab.client.ask("192.0.2.1:30080")));
 }
 
 fn a_client_keeps_its_endpoint(mode: Mode) {
@@ -122,7 +122,7 @@ fn a_client_keeps_its_endpoint(mode: Mode) {
     // When its endpoint goes, it gets the other.
     let gone = if first.starts_with("one") { "10.42.0.6@n1" } else { "10.42.0.5@n1" };
     apply(&api, &[slice("web", TARGET, &[gone])]);
-    eventually("the other answers", || {
+    block_until("the other answers", || {
         lab.client.ask("192.0.2.1:30080").unwrap()[..3] != first[..3]
     });
 }
@@ -141,16 +141,18 @@ fn udp_flows_move_to_new_endpoints(mode: Mode) {
     let client = lab.client.udp("192.0.2.1:30053");
     assert!(ask_udp(&pod).is_err() && ask_udp(&client).is_err(), "nobody serves yet");
     apply(&api, &[slice("dns", target, &["10.42.0.5@n1"])]);
-    eventually("the pod is answered", || {
+    block_until("the pod is answered", || {
         let seen = if mode == Mode::Userspace { "10.42.0.1" } else { "10.42.0.6" };
         ask_udp(&pod).is_ok_and(|answer| answer == format!("one {seen}"))
     });
-    eventually("the client is answered", || ask_udp(&client).is_ok_and(|a| a.starts_with("one")));
+    block_until("the client is answered", || ask_udp(&client).is_ok_and(|a| a.starts_with("one")));
     apply(&api, &[slice("dns", target, &["10.42.0.6@n1"])]);
-    eventually("the client has moved", || ask_udp(&client).is_ok_and(|a| a.starts_with("two")));
-    eventually("the pod has moved", || ask_udp(&pod).is_ok_and(|answer| answer.starts_with("two")));
+    block_until("the client has moved", || ask_udp(&client).is_ok_and(|a| a.starts_with("two")));
+    block_until("the pod has moved", || {
+        ask_udp(&pod).is_ok_and(|answer| answer.starts_with("two"))
+    });
     api.remove(&SERVICES, "shop", "dns");
-    eventually("the client is let go", || ask_udp(&client).is_err());
+    block_until("the client is let go", || ask_udp(&client).is_err());
 }
 
 /// A load balancer's address may be the node's external one, which packets do not have any more when they come.
@@ -168,7 +170,9 @@ fn what_a_router_translates_is_served(mode: Mode) {
         json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
                            "status": {"addresses": addresses}}),
     );
-    eventually("it answers", || lab.client.ask("192.0.2.1:80").is_ok_and(|a| a.starts_with("one")));
+    block_until("it answers", || {
+        lab.client.ask("192.0.2.1:80").is_ok_and(|a| a.starts_with("one"))
+    });
 }
 
 fn rules_that_others_flush_come_back(mode: Mode) {
@@ -200,7 +204,7 @@ fn rules_that_others_flush_come_back(mode: Mode) {
         let mut command = std::process::Command::new("ip");
         command.args(["netns", "exec", &lab.node.name]).args(&words);
         assert!(command.status().unwrap().success(), "{damage}");
-        eventually(&format!("whole again after {damage}"), || lab.rules() == rules);
+        block_until(&format!("whole again after {damage}"), || lab.rules() == rules);
         assert!(lab.client.ask("192.0.2.1:30080").is_ok());
     }
 }
@@ -217,7 +221,7 @@ fn a_restart_replaces_what_the_last_run_left(mode: Mode) {
     assert!(!lab.rules().contains("10.43.0.10") && lab.rules().contains("10.43.0.11"));
     api.remove(&SERVICES, "shop", "other");
     apply(&api, &web_on(&["10.42.0.5@n1"], json!({})));
-    eventually("as it was", || lab.rules() == left);
+    block_until("as it was", || lab.rules() == left);
     proxy.stop();
 }
 
@@ -317,7 +321,7 @@ fn another_mode_takes_over() {
                 .repeat(2)
         {
             lab.start(&api, mode).stop();
-            eventually("only the new mode's rules", || {
+            block_until("only the new mode's rules", || {
                 let rules = lab.rules();
                 rules.contains(ours) && !rules.contains(theirs)
             });
@@ -364,7 +368,7 @@ fn a_change_among_many_services_reloads_nothing() {
     let before = handles();
     for (endpoint, name) in [("10.42.0.6@n1", "two"), ("10.42.0.5@n1", "one")].repeat(5) {
         apply(&api, &[slice("web", TARGET, &[endpoint])]);
-        eventually("the endpoint has moved", || {
+        block_until("the endpoint has moved", || {
             lab.client.ask("10.43.0.10:80").unwrap().starts_with(name)
         });
     }

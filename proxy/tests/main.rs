@@ -24,8 +24,6 @@ mod pod_network;
 mod policies;
 mod policy;
 mod probe;
-#[path = "../../lib/kit/tests/support/rerun.rs"]
-mod rerun;
 mod restart;
 mod rules;
 mod sequence;

@@ -7,8 +7,9 @@ use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::NODES;
 use skiff_proxy::Mode;
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 
 /// The whole response, or nothing.
 pub fn get(lab: &Lab, port: u16, path: &str) -> String {
@@ -28,12 +29,12 @@ fn load_balancers_are_told_to_leave_a_node_that_will_be_deleted() {
     let _proxy = lab.start(&api, Mode::Nftables);
     drop(taken);
     let has = |path, status| get(&lab, 10256, path).split(' ').nth(1) == Some(status);
-    eventually("the freed port is served", || has("/healthz", "200"));
+    block_until("the freed port is served", || has("/healthz", "200"));
     assert!(get(&lab, 10249, "/proxyMode").ends_with("\r\nnftables"));
     assert!(get(&lab, 10249, "/metrics").contains("sync_proxy_rules_duration_seconds_count "));
 
     let taints = json!([{"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}]);
     api.put(&NODES, json!({"metadata": {"name": "n1"}, "spec": {"taints": taints}}));
-    eventually("the node is not eligible", || has("/healthz", "503"));
+    block_until("the node is not eligible", || has("/healthz", "503"));
     assert!(has("/livez", "200"));
 }

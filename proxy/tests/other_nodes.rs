@@ -4,8 +4,9 @@ use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::NODES;
 use skiff_proxy::Mode;
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, eventually};
+use crate::lab::Lab;
 use crate::plan::{service, slice};
 use crate::ways::{TARGET, apply};
 
@@ -31,5 +32,5 @@ fn the_relay_does_not_take_the_address_of_another_node() {
     assert!(lab.client.ask("192.0.2.1:8088").unwrap().starts_with("one"));
 
     add_node("n3", "192.0.2.3");
-    eventually("the new node's address is released", || !has("192.0.2.3"));
+    block_until("the new node's address is released", || !has("192.0.2.3"));
 }

@@ -19,8 +19,9 @@ use skiff_proxy::policy::exec;
 use skiff_proxy::policy::model::Interface;
 use skiff_proxy::policy::plan::Plan;
 use skiff_proxy::policy::verdict::{Connection, decide};
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, Space, eventually};
+use crate::lab::{Lab, Space};
 use crate::plan::{Dice, hostile_text};
 use crate::policies::builtins::{egress_policies_cover_dns_and_ingress, in_namespace};
 use crate::policies::services::{
@@ -500,7 +501,7 @@ fn the_kernel_does_what_the_documentation_says() {
         let expected = pods.expected(&objects);
         assert!(!expected.is_empty() && expected.len() < 84, "seed {seed} shows nothing");
         let mut reached = BTreeSet::new();
-        eventually(&format!("seed {seed} as documented"), || {
+        block_until(&format!("seed {seed} as documented"), || {
             reached = pods.reached();
             if reached != expected {
                 let wrong: Vec<_> = reached.symmetric_difference(&expected).collect();
@@ -611,7 +612,7 @@ fn a_table_only_while_there_are_policies_and_whole_after_a_flush() {
     std::thread::sleep(Duration::from_millis(300));
     assert!(!table(&lab), "nothing is written before everything is known");
     api.hold(None);
-    eventually("it holds", || !is_open(&lab.two, "10.42.0.5:8080"));
+    block_until("it holds", || !is_open(&lab.two, "10.42.0.5:8080"));
     for damage in [
         "nft flush ruleset",
         "nft delete table ip skiff-policy",
@@ -620,7 +621,7 @@ fn a_table_only_while_there_are_policies_and_whole_after_a_flush() {
         "nft delete element ip skiff-policy pods-0 { 10.42.0.5 }",
     ] {
         lab.node.run(damage);
-        eventually(&format!("whole again after {damage}"), || {
+        block_until(&format!("whole again after {damage}"), || {
             let rules = lab.policies();
             rules.matches("10.42.0.5").count() == 5
                 && rules.split_whitespace().filter(|word| *word == "drop").count() == 2
@@ -634,7 +635,7 @@ fn a_table_only_while_there_are_policies_and_whole_after_a_flush() {
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
     assert!(!is_open(&lab.two, "10.42.0.5:8080"));
     api.remove(&NETWORK_POLICIES, "shop", "deny");
-    eventually("no policy, no table", || !table(&lab));
+    block_until("no policy, no table", || !table(&lab));
     assert!(responds(&lab.two, "10.42.0.5:8080"));
 }
 
@@ -653,7 +654,7 @@ fn established_connections_go_on() {
     client.write_all(b"a").unwrap();
     server.read_exact(&mut [0]).unwrap();
     put(&api, &[deny("shop/deny")]);
-    eventually("new ones are denied", || !is_open(&lab.two, "10.42.0.5:8080"));
+    block_until("new ones are denied", || !is_open(&lab.two, "10.42.0.5:8080"));
     client.write_all(b"b").unwrap();
     server.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     server.read_exact(&mut [0]).unwrap();
@@ -676,7 +677,7 @@ fn a_port_scan_takes_only_its_own_share_of_the_recorded_drops() {
     };
     (2000..2200).for_each(|port| send(&lab.two, port));
     send(&lab.client, 3000);
-    eventually("the other sender's drop", || count("drops", "3000") == 1);
+    block_until("the other sender's drop", || count("drops", "3000") == 1);
     assert!((1..=96).contains(&count("drops", "2")));
     // Without its lease, an entry is no longer refreshed for free.
     assert_eq!(count("drop-leases", "2"), count("drops", "2"));
@@ -702,7 +703,7 @@ fn a_pod_starts_once_its_policies_are_in_force() {
     };
     runtime.block_on(admit("shop/two")).expect("without a policy nobody waits");
     put(&api, &[deny("shop/deny")]);
-    eventually("it holds", || table(&lab));
+    block_until("it holds", || table(&lab));
     let mut pending = objects[2].clone();
     pending["status"] = json!({"phase": "Pending"});
     runtime.block_on(async {

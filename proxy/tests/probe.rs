@@ -9,8 +9,9 @@ use skiff_proto::model::{NodeTraceSpec, TracedProbe};
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
 use skiff_proxy::diagnose::live::{Sandbox, look};
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, Space, eventually};
+use crate::lab::{Lab, Space};
 use crate::policies::policy;
 use crate::ways::{apply, services};
 
@@ -32,7 +33,7 @@ fn probe(lab: &Lab, pod: Option<&Space>, source: &str, to: &str) -> TracedProbe 
     let before = left(lab);
     let status = lab.node.within(|| Ok(look(&(&question).into(), sandbox.as_ref()))).unwrap();
     assert_eq!(status.unknown, Vec::<String>::new());
-    eventually("nothing of the probe is left", || left(lab) == before);
+    block_until("nothing of the probe is left", || left(lab) == before);
     status.probe.unwrap()
 }
 
@@ -96,7 +97,7 @@ fn a_policy_that_drops_the_probe_is_named() {
     api.put(&NETWORK_POLICIES, policy("shop/deny", json!({"podSelector": {}})));
     let (_policies, _gate, ready) = lab.enforce(&api);
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
-    eventually("the policy is in force", || lab.node.run("nft list ruleset").contains("deny"));
+    block_until("the policy is in force", || lab.node.run("nft list ruleset").contains("deny"));
     let found = probe(&lab, Some(&lab.two), "10.42.0.6", "10.43.0.10:80");
     assert_eq!((&*found.answer, &*found.endpoint), ("silent", "10.42.0.5:8080"), "{found:?}");
     let last = found.steps.last().unwrap();
@@ -130,7 +131,7 @@ fn the_endpoints_node_tells_what_it_does_with_a_probe_from_another() {
     let steps = heard.probe.unwrap().steps;
     let services = steps.iter().filter(|step| step.rule == "jump services").count();
     assert_eq!(services, 1, "one packet alone: {steps:#?}");
-    eventually("nothing of it is left", || left(&lab) == before);
+    block_until("nothing of it is left", || left(&lab) == before);
     let again = lab.node.within(|| {
         Ok(look(&(&NodeTraceSpec { listener, ..NodeTraceSpec::default() }).into(), None))
     });

@@ -10,10 +10,11 @@ use skiff_client::testing::FakeApi;
 use skiff_handover::{Ending, Handover, Protocol};
 use skiff_proto::resource::{EVENTS, NAMESPACES, NETWORK_POLICIES};
 use skiff_proxy::Mode;
+use skiff_test_support::wait::block_until;
 use socket2::Socket;
 
 use crate::hung_nft::{HEALTH_PORT, has_health_status};
-use crate::lab::{Lab, RESPONSE_TIMEOUT, ask_udp, eventually};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, ask_udp};
 use crate::plan::{service, slice};
 use crate::ways::{TARGET, apply};
 
@@ -128,7 +129,7 @@ fn the_relay_accepts_only_once_the_policies_are_loaded() {
     let (_proxy, ready) = lab.launch_under(&api, Mode::Userspace, Some(gate));
     ready.recv_timeout(RESPONSE_TIMEOUT).unwrap();
     let mut waiting = connect(&lab);
-    eventually("the connection is queued", || {
+    block_until("the connection is queued", || {
         lab.node.run("ss -Hltn src 192.0.2.1:30080").split_whitespace().nth(1) == Some("1")
     });
     slow.hold(None);
@@ -152,7 +153,7 @@ fn a_program_on_all_addresses_never_answers_for_a_relayed_service() {
     api.put(&NAMESPACES, json!({"metadata": {"name": "shop"}}));
     lab.node.serve("host", 53);
     let proxy = lab.start(&api, Mode::Userspace);
-    eventually("an Event", || {
+    block_until("an Event", || {
         api.all(&EVENTS).iter().any(|event| event["involvedObject"]["name"] == "taken")
     });
     proxy.stop();

@@ -11,8 +11,9 @@ use skiff_proto::model::{NodeTraceSpec, SYSCTL_WARNING};
 use skiff_proto::resource::NODES;
 use skiff_proxy::diagnose::live::look;
 use skiff_proxy::{Config, keep_sysctls};
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, eventually};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, Space};
 
 /// Runs `test` beside the repair task. If `is_read_only`, the task cannot write `/proc/sys`.
 fn with_repairs(
@@ -76,11 +77,11 @@ fn sysctls_that_another_program_resets_are_restored() {
         let are_set = || {
             KEYS.iter().all(|(key, value)| node.run(&format!("sysctl -n {key}")).trim() == *value)
         };
-        eventually("they are set", || are_set() && warning().is_none());
+        block_until("they are set", || are_set() && warning().is_none());
         // Each round ends with one that the kernel announces.
         for keys in [&KEYS[..5], &KEYS[5..]] {
             keys.iter().for_each(|(key, _)| drop(node.run(&format!("sysctl -w {key}=0"))));
-            eventually("they are restored", are_set);
+            block_until("they are restored", are_set);
         }
         assert_eq!(warning(), None);
     });
@@ -94,9 +95,9 @@ fn a_sysctl_that_cannot_be_set_is_reported_until_it_is_right() {
     with_repairs(&node, true, |warning| {
         let expected =
             "cannot set the sysctl net.ipv4.ip_forward to 1: Read-only file system (os error 30)";
-        eventually("it is reported", || warning().as_deref() == Some(expected));
+        block_until("it is reported", || warning().as_deref() == Some(expected));
         node.run("sysctl -w net.ipv4.ip_forward=1");
-        eventually("the report is removed", || warning().is_none());
+        block_until("the report is removed", || warning().is_none());
     });
 }
 

@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use skiff_apiserver::authn::User;
@@ -14,6 +14,7 @@ use skiff_client::{Api, Target};
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 use skiff_kit::tls::Acceptor;
 use skiff_store::Store;
+use skiff_test_support::wait;
 
 /// What would be `lib/kinds/src/builtin/example/widget.rs`.
 mod widget {
@@ -133,11 +134,7 @@ fn has(said: &str, parts: &[&str]) {
 }
 
 async fn until<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F) {
-    let start = std::time::Instant::now();
-    while !holds().await {
-        assert!(start.elapsed() < Duration::from_secs(60), "waited in vain for: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait::until(what, async || holds().await).await;
 }
 
 /// A store, an API server and the controllers, in this process.

@@ -3,6 +3,7 @@
 
 use skiff_store::kv::*;
 use skiff_store::{AlarmChange, RaisedAlarm, Store};
+use skiff_test_support::wait::until;
 
 use crate::support::members::*;
 use crate::support::*;
@@ -26,7 +27,7 @@ async fn try_put(store: &Store, key: &str) -> Result<Revision, KvError> {
 async fn wait_alarms(members: &[Member], expected: &[RaisedAlarm]) {
     for member in members {
         let same = async || member.store.alarms() == expected;
-        eventually(&format!("member {} knows {expected:?}", member.config.name), same).await;
+        until(&format!("member {} knows {expected:?}", member.config.name), same).await;
     }
 }
 
@@ -69,7 +70,7 @@ async fn an_alarm_holds_on_all_members_and_survives_their_restart() {
             let refused = try_put(&members[2].store, "k").await.expect_err("a full disk");
             refused == KvError::Alarmed(Alarm::NoSpace)
         };
-        eventually("the alarm is the answer", refuses).await;
+        until("the alarm is the answer", refuses).await;
     }
 
     raise(&members[1].store, corrupt).await;
@@ -107,10 +108,10 @@ async fn leases_run_out_once_the_cluster_is_not_corrupt_any_more() {
     raise(&store, corrupt).await;
     assert_eq!(store.lease_revoke(lease).await, Err(KvError::Alarmed(Alarm::Corrupt)));
     let due = async || store.lease_time_to_live(lease, false).await.unwrap().ttl_seconds == 0;
-    eventually("the lease is due", due).await;
+    until("the lease is due", due).await;
     assert_eq!(value(&store, "held").await.as_deref(), Some("1"));
     lower(&store, corrupt).await;
-    eventually("the lease takes its key", async || value(&store, "held").await.is_none()).await;
+    until("the lease takes its key", async || value(&store, "held").await.is_none()).await;
     store.shutdown().await;
 }
 
@@ -176,7 +177,7 @@ async fn full_disks_are_told_of_and_refuse_only_what_cannot_be_kept() {
     disks[second].empty();
     disks[third].empty();
     wait_alarms(&members, &[own(first)]).await;
-    eventually("another leader", async || leader(&members).await != first).await;
+    until("another leader", async || leader(&members).await != first).await;
     for member in &members {
         put(&member.store, "k1", "2").await;
     }
@@ -225,7 +226,7 @@ async fn a_disk_that_was_filled_while_the_store_was_stopped_takes_deletes() {
     assert_eq!(value(&store, "k1").await, None);
     disk.empty();
     let again = async || try_put(&store, "k1").await.is_ok();
-    eventually("writes go through again", again).await;
+    until("writes go through again", again).await;
     store.shutdown().await;
     drop(store);
     let store = open(&disk.0).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use skiff_store::kv::*;
 use skiff_store::{Config, InitialMember, InitialState, Store};
+use skiff_test_support::wait::until;
 
 use crate::support::members::*;
 use crate::support::*;
@@ -124,7 +125,7 @@ async fn one_of_three_goes_on_without_the_others() {
     joining.cluster_id = Some(alone.store.identity().cluster_id);
     let second = Member::start(joining, listener).await;
     wait_for(&second.store, "after", "1").await;
-    eventually("two voters", async || {
+    until("two voters", async || {
         alone.store.members().iter().filter(|member| !member.is_learner).count() == 2
     })
     .await;

@@ -10,13 +10,14 @@ use skiff_kit::tls::client_config;
 use skiff_store::kv::Kv;
 use skiff_store::remote::{Options, Remote, Tls};
 use skiff_store::{IdentityFiles, InitialMember, PeerTls, Store, serve_peers};
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
 use crate::etcd_support::{PATIENCE, Served};
-use crate::support::members::{eventually, listen, member_config};
+use crate::support::members::{listen, member_config};
 use crate::support::{one, put_op, txn};
 
 const SHORT: Duration = Duration::from_secs(6);
@@ -64,7 +65,7 @@ async fn the_etcd_port_closes_an_expired_client_and_a_server_reads_its_renewed_f
     write(&files, &issue(&ca, &[], LEAF_LIFETIME));
 
     until_closed(&served.url(), &ca, &short).await;
-    eventually("a new connection", async || remote.range(one("k")).await.is_ok()).await;
+    until("a new connection", async || remote.range(one("k")).await.is_ok()).await;
     served.stop().await;
 }
 
@@ -102,7 +103,7 @@ async fn the_peer_port_closes_an_expired_client_and_members_use_their_renewed_fi
     let all_write = async || {
         for store in &stores {
             let write = async || store.txn(txn(vec![put_op("k", "v")])).await.is_ok();
-            tokio::time::timeout(PATIENCE, eventually("a write", write)).await.unwrap();
+            tokio::time::timeout(PATIENCE, until("a write", write)).await.unwrap();
         }
     };
     tokio::join!(until_closed(&cluster[0].peer_urls[0], &ca, &short), all_write());

@@ -1,7 +1,5 @@
 //! Events: in no cache, and never too many of them.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use skiff_apiserver::authn::User;
@@ -10,6 +8,7 @@ use skiff_client::{Api, ListOptions, Target, WatchOptions, WriteOptions};
 use skiff_proto::resource::{CONFIG_MAPS, EVENTS};
 use skiff_proto::{FieldSelector, Resource};
 use skiff_store::kv::{KeyRange, Op, PutRequest, RangeRequest, TxnRequest};
+use skiff_test_support::wait;
 
 use crate::support::{Server, config_map, next, one, value};
 
@@ -103,18 +102,13 @@ async fn write(api: &dyn Api, namespace: &str, name: &str, bytes: usize) {
 
 /// Waits until `default` has at most this many Events, and returns their names.
 async fn trimmed_to(server: &Server, most: usize) -> Vec<String> {
-    let trimmed = async {
-        loop {
-            let mut request =
-                RangeRequest::new(KeyRange::Prefix("/registry/events/default/".into()));
-            request.count_only = true;
-            if server.kv.range(request).await.unwrap().count <= most as i64 {
-                return server.names(&EVENTS, "default", &ListOptions::default()).await;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), trimmed).await.expect("Events are deleted")
+    wait::until("Events are deleted", async || {
+        let mut request = RangeRequest::new(KeyRange::Prefix("/registry/events/default/".into()));
+        request.count_only = true;
+        server.kv.range(request).await.unwrap().count <= most as i64
+    })
+    .await;
+    server.names(&EVENTS, "default", &ListOptions::default()).await
 }
 
 async fn quiet_namespace(server: &Server) -> Vec<String> {

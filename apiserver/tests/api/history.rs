@@ -10,6 +10,7 @@ use skiff_client::{Api, DeleteOptions, Patch, Target, WriteOptions};
 use skiff_proto::model::{Change, History};
 use skiff_proto::resource::{CONFIG_MAPS, LEASES, NAMESPACES, PODS, ROLE_BINDINGS, ROLES, SECRETS};
 use skiff_store::kv::{KeyRange, KeyValue, RangeRequest};
+use skiff_test_support::wait::until_ok;
 
 use crate::support::{Server, config_map, one, value};
 
@@ -38,17 +39,12 @@ async fn stored(server: &Server) -> Vec<KeyValue> {
 }
 
 async fn until_stored(server: &Server, is_done: impl Fn(&str) -> bool) -> String {
-    let wait = async {
-        loop {
-            let values = Vec::from_iter(stored(server).await.into_iter().map(|kv| kv.value));
-            let text = String::from_utf8(values.concat()).unwrap();
-            if is_done(&text) {
-                return text;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("the history is stored")
+    until_ok(async || {
+        let values = Vec::from_iter(stored(server).await.into_iter().map(|kv| kv.value));
+        let text = String::from_utf8(values.concat()).unwrap();
+        if is_done(&text) { Ok(text) } else { Err("the history is stored".to_owned()) }
+    })
+    .await
 }
 
 async fn let_read(server: &Server, namespace: &str, user: &str, rule: Value) -> Arc<dyn Api> {

@@ -17,6 +17,7 @@ use skiff_client::grpc::{Server as Endpoint, dialer_speaking};
 use skiff_kinds::protobuf::wire::{self, Envelope, Wire};
 use skiff_kinds::protobuf::write::{self, Document};
 use skiff_kinds::tree::to_yaml;
+use skiff_test_support::wait;
 
 use crate::access::with_tokens;
 use crate::custom::served;
@@ -262,13 +263,9 @@ impl Client {
         }
         let name = subject.object["metadata"]["name"].as_str().unwrap();
         let path = format!("{}/{name}", subject.collection);
-        let wait = async {
-            while self.get(&path, JSON).await.pointer(&subject.wait).is_none() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let waited = tokio::time::timeout(Duration::from_secs(60), wait).await;
-        waited.unwrap_or_else(|_| panic!("{path} has no {}", subject.wait));
+        let what = format!("{path} has {}", subject.wait);
+        wait::until(&what, async || self.get(&path, JSON).await.pointer(&subject.wait).is_some())
+            .await;
     }
 }
 

@@ -2,67 +2,34 @@
 //!
 //! The machine's own namespace is never touched: the plugin runs inside the lab's namespace, as do iptables and ip.
 
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use skiff_test_support::netns::Namespace;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+/// A network namespace, with what these tests ask of it.
+pub struct Space(Namespace);
 
-/// A network namespace with a name that nobody else has.
-pub struct Space {
-    pub name: String,
+impl Deref for Space {
+    type Target = Namespace;
+
+    fn deref(&self) -> &Namespace {
+        &self.0
+    }
 }
 
 impl Space {
     pub fn new(what: &str) -> Space {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("skcni-{}-{number}-{what}", std::process::id());
-        run("ip", &["netns", "add", &name]);
-        let space = Space { name };
-        space.run("ip", &["link", "set", "lo", "up"]);
-        space
-    }
-
-    pub fn path(&self) -> String {
-        format!("/var/run/netns/{}", self.name)
-    }
-
-    pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.name, program]);
-        command
-    }
-
-    /// Runs a program inside and gives its output; it must succeed.
-    pub fn run(&self, program: &str, args: &[&str]) -> String {
-        let output = self
-            .command(program)
-            .args(args)
-            .output()
-            .expect("ip netns exec (is iproute2 installed?)");
-        assert!(
-            output.status.success(),
-            "{program} {args:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        Space(Namespace::new(what))
     }
 
     pub fn succeeds(&self, program: &str, args: &[&str]) -> bool {
         self.command(program).args(args).output().is_ok_and(|output| output.status.success())
-    }
-
-    pub fn within<T: Send>(
-        &self,
-        work: impl FnOnce() -> std::io::Result<T> + Send,
-    ) -> std::io::Result<T> {
-        skiff_host::netns::within(&File::open(self.path())?, work)
     }
 
     pub fn links(&self) -> Vec<String> {
@@ -93,12 +60,6 @@ impl Space {
             stream.read_to_string(&mut answer)?;
             Ok(answer)
         })
-    }
-}
-
-impl Drop for Space {
-    fn drop(&mut self) {
-        let _ = Command::new("ip").args(["netns", "del", &self.name]).output();
     }
 }
 
@@ -252,13 +213,4 @@ pub fn debian(plugin: &str) -> String {
 /// The address of a result, without its prefix.
 pub fn address(result: &Value) -> String {
     result["ips"][0]["address"].as_str().unwrap().split('/').next().unwrap().to_owned()
-}
-
-fn run(program: &str, args: &[&str]) {
-    let output = Command::new(program)
-        .args(args)
-        .output()
-        .unwrap_or_else(|error| panic!("{program}: {error}"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {args:?} (needs root and iproute2): {said}");
 }

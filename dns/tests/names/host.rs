@@ -2,39 +2,33 @@
 
 use std::net::SocketAddr;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use skiff_dns::Config;
 use skiff_dns::host::{DIRECT_PORT, remove_left};
 use skiff_host::program::Program;
+use skiff_test_support::rerun;
+use skiff_test_support::wait::until_ok;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::restart::{Process, WEB, WEB_ANSWER};
 use super::server::cluster;
-use super::support::{PATIENCE, question, read_tcp, text, write_tcp};
+use super::support::{question, read_tcp, text, write_tcp};
 
-const IN_NAMESPACE: &str = "SKIFF_DNS_TEST_IN_NAMESPACE";
 const CLUSTER_DNS: [&str; 2] = ["10.43.0.10", "fd00:43::a"];
 const LOOPBACK: [&str; 2] = ["127.0.0.1", "::1"];
 const OTHER_ANSWER: &str = "NOERROR\nweb.default.svc.cluster.local. A 192.0.2.99";
 
 /// Runs this test again in a new network namespace, and in one that belongs to a user namespace.
-fn in_namespaces(name: &str, test: impl Future<Output = ()>) {
-    if std::env::var_os(IN_NAMESPACE).is_some() {
+fn in_namespaces(test: impl Future<Output = ()>) {
+    if rerun::is_child() {
         sh("ip link set lo up");
         return tokio::runtime::Runtime::new().expect("a runtime").block_on(test);
     }
-    for flags in ["--net", "--net --map-root-user"] {
-        let mut command = Command::new("unshare");
-        command.args(flags.split(' ')).arg(std::env::current_exe().expect("this program"));
-        let done =
-            command.args(["--exact", name]).env(IN_NAMESPACE, "1").output().expect("unshare");
-        let output = [done.stdout, done.stderr].concat();
-        let output = String::from_utf8_lossy(&output);
-        assert!(output.contains(" 1 passed"), "{flags}: {output}");
-    }
+    rerun::assert_passes(&mut rerun::command(&["unshare", "--net"]));
+    rerun::assert_passes(&mut rerun::command(&["unshare", "--net", "--map-root-user"]));
 }
 
 fn sh(script: &str) -> String {
@@ -83,11 +77,11 @@ async fn try_udp(server: SocketAddr) -> std::io::Result<String> {
 /// Waits until each address gives this answer over UDP, and then expects it over TCP.
 async fn answers(addresses: &[&str], port: u16, expected: &str) {
     for server in addresses.iter().map(|address| at(address, port)) {
-        let begin = Instant::now();
-        while try_udp(server).await.ok().as_deref() != Some(expected) {
-            assert!(begin.elapsed() < PATIENCE, "{server}: {:?}", try_udp(server).await);
-            sleep(Duration::from_millis(10)).await;
-        }
+        until_ok(async || match try_udp(server).await {
+            Ok(answer) if answer == expected => Ok(()),
+            other => Err(format!("{server}: {other:?}")),
+        })
+        .await;
         let mut stream = TcpStream::connect(server).await.expect("a connection");
         write_tcp(&mut stream, WEB).await;
         assert_eq!(read_tcp(&mut stream).await, expected, "{server}");
@@ -96,7 +90,7 @@ async fn answers(addresses: &[&str], port: u16, expected: &str) {
 
 #[test]
 fn port_53_is_left_to_other_servers() {
-    in_namespaces("host::port_53_is_left_to_other_servers", async {
+    in_namespaces(async {
         for flags in ["", "--bind-interfaces", "--bind-dynamic"] {
             let mut server = start().await;
             let _other = Dnsmasq::start(flags);
@@ -114,8 +108,7 @@ fn port_53_is_left_to_other_servers() {
 
 #[test]
 fn the_rules_replace_those_of_a_release_and_come_back_until_they_are_removed() {
-    let name = "host::the_rules_replace_those_of_a_release_and_come_back_until_they_are_removed";
-    in_namespaces(name, async {
+    in_namespaces(async {
         let released = r"ip address add 10.43.0.10/32 dev lo scope host; nft add table inet skiff-dns
             for hook in prerouting output; do
                 nft add chain inet skiff-dns $hook { type filter hook $hook priority raw\; }
@@ -153,7 +146,7 @@ fn the_rules_replace_those_of_a_release_and_come_back_until_they_are_removed() {
 
 #[test]
 fn a_node_local_cache_gets_the_queries_while_it_runs() {
-    in_namespaces("host::a_node_local_cache_gets_the_queries_while_it_runs", async {
+    in_namespaces(async {
         let server = start().await;
         sh(r"ip link add nodelocaldns type bridge; ip address add 10.43.0.10/32 dev nodelocaldns
             nft add table ip raw; nft add chain ip raw output { type filter hook output priority raw\; }");

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_dns::{Config, Sockets};
 use skiff_proto::resource::{CONFIG_MAPS, EVENTS, PODS, SERVICES};
+use skiff_test_support::wait::until_ok;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::oneshot;
@@ -59,15 +60,11 @@ impl Server {
     }
 
     async fn until(&self, asked: &str, expected: &str) {
-        let begin = Instant::now();
-        loop {
+        until_ok(async || {
             let answer = self.ask(asked).await;
-            if answer == expected {
-                return;
-            }
-            assert!(begin.elapsed() < PATIENCE, "{asked}: {answer}");
-            sleep(Duration::from_millis(5)).await;
-        }
+            if answer == expected { Ok(()) } else { Err(format!("{asked}: {answer}")) }
+        })
+        .await;
     }
 
     async fn stop(self) {

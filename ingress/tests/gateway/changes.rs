@@ -3,6 +3,7 @@
 use std::net::{TcpListener, UdpSocket};
 
 use skiff_proto::resource::{GATEWAY_CLASSES, GRPC_ROUTES, REFERENCE_GRANTS, TCP_ROUTES};
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

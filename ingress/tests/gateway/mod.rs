@@ -19,9 +19,10 @@ use skiff_ingress::Limits;
 use skiff_proto::Resource;
 use skiff_proto::model::gateway::service_name;
 use skiff_proto::resource::{GATEWAYS, HTTP_ROUTES, SERVICES};
+use skiff_test_support::wait::until;
 
 use crate::fixture::{Answer, Upstream, ask, private_loopback};
-use crate::tls::edge::{Edge, until};
+use crate::tls::edge::Edge;
 
 const OK: &str = "True Accepted";
 

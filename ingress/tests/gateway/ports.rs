@@ -4,6 +4,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
 use skiff_proto::resource::INGRESSES;
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use skiff_handover::{Ending, Protocol};
 use skiff_proto::resource::{ENDPOINT_SLICES, TCP_ROUTES, UDP_ROUTES};
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 

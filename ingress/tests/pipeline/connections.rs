@@ -1,10 +1,12 @@
 //! When connections to pods are shared, reused and closed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use skiff_ingress::Limits;
+use skiff_test_support::wait::until;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Barrier, mpsc};

@@ -16,10 +16,11 @@ use h2::server::SendResponse;
 use http::{Request, Response};
 use serde_json::{Map, Value, json};
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 use tokio::io::AsyncWriteExt;
 
 use crate::fixture::{PATIENCE, raw_upstream, read_head};
-use crate::tls::edge::{Edge, until};
+use crate::tls::edge::Edge;
 
 const HOST: &str = "web.example";
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";

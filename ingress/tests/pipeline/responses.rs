@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use skiff_test_support::wait::until;
+
 use super::*;
 use crate::fixture::{ask, refusing};
 

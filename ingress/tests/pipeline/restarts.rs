@@ -6,6 +6,7 @@ use std::time::Duration;
 use skiff_client::testing::FakeApi;
 use skiff_handover::Ending;
 use skiff_ingress::Config;
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

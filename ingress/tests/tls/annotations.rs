@@ -9,6 +9,7 @@ use hyper::Response;
 use serde_json::{Value, json};
 use skiff_client::testing::random::Random;
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 use tokio::io::AsyncWriteExt;
 
 use super::edge::*;

@@ -12,6 +12,7 @@ use hyper::Response;
 use serde_json::{Value, json};
 use skiff_kit::pki::{Ca, Identity, Request};
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 
 use super::edge::*;
 use crate::fixture::*;

@@ -218,12 +218,3 @@ impl Edge {
 pub fn der(identity: &Identity) -> Option<CertificateDer<'static>> {
     CertificateDer::from_pem_slice(identity.cert_pem.as_bytes()).ok()
 }
-
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never {what}"));
-}

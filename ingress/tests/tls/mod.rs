@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use edge::*;
 use serde_json::json;
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::fixture::*;

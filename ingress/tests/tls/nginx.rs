@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

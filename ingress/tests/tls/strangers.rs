@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
+use skiff_test_support::wait::until;
 
 use super::edge::*;
 use super::run;

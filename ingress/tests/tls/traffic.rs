@@ -8,6 +8,7 @@ use http_body_util::Full;
 use hyper::Response;
 use serde_json::json;
 use skiff_proto::resource;
+use skiff_test_support::wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;

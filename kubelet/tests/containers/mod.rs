@@ -9,10 +9,11 @@ use std::process::Command;
 use std::time::Instant;
 
 use serde_json::json;
+use skiff_test_support::rerun;
 
 use self::node::{Node, is_cgroup_v2};
 use crate::fakes::eventually;
-use crate::{rerun, support};
+use crate::support;
 
 /// The label of a container without a profile. It keeps the one that Debian 13 gives to runc.
 const UNCONFINED: &str = "runc (unconfined)";

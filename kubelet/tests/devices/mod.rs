@@ -1,12 +1,10 @@
 //! Device plugins, from registration to the container, with a fake runtime.
 
-mod plugin;
-
 use serde_json::{Value, json};
 use skiff_proto::resource::NODES;
+use skiff_test_support::device_plugin::{Plugin, RESOURCE, register};
 
 use crate::fakes::{Node, eventually};
-use plugin::{Plugin, RESOURCE, register};
 
 /// Binds a pod whose only container has the pod's name.
 fn bind(node: &Node, name: &str, widgets: u32) {

@@ -13,6 +13,7 @@ use skiff_client::testing::FakeApi;
 use skiff_client::{Api, DeleteOptions, Target};
 use skiff_kubelet::{Config, NodeServer};
 use skiff_proto::resource::{CONFIG_MAPS, EVENTS, PODS};
+use skiff_test_support::{rerun, wait};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(50);
 
 /// A test that reruns itself may be in an emulated machine, where it waits this many times longer.
 fn slowdown() -> u32 {
-    if crate::rerun::is_child() { 6 } else { 1 }
+    if rerun::is_child() { 6 } else { 1 }
 }
 
 /// A node with its neighbours; the kubelet on it can be stopped and started again.
@@ -204,12 +205,5 @@ pub fn one(args: Value) -> Value {
 /// Waits for a condition outside the API, such as a file on disk.
 #[track_caller]
 pub fn eventually(holds: impl Fn() -> bool) -> impl Future<Output = ()> {
-    let caller = std::panic::Location::caller();
-    async move {
-        let (start, limit) = (std::time::Instant::now(), PATIENCE * slowdown());
-        while !holds() {
-            assert!(start.elapsed() < limit, "timed out waiting for the condition at {caller}");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
+    wait::until("the condition holds", async move || holds())
 }

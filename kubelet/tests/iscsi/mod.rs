@@ -9,9 +9,9 @@ use skiff_proto::csi::{ISCSI_ATTACHER, attachment_name, iscsi_handle};
 use skiff_proto::resource::{
     NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, VOLUME_ATTACHMENTS,
 };
+use skiff_test_support::rerun;
 
 use crate::fakes::{Node, eventually, one};
-use crate::rerun;
 
 mod release_check {
     use super::*;

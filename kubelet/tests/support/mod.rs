@@ -15,8 +15,9 @@ use skiff_kubelet::ports::{
     ContainerConfig, ContainerState, ExecIo, ExecPurpose, Image, Phase, PodRef, Resources, Runtime,
     SandboxConfig, Security,
 };
-use skiff_kubelet::runtime::supervisor;
-use skiff_kubelet::runtime::{Config, Containerd};
+use skiff_kubelet::runtime::{Config, Containerd, supervisor};
+use skiff_test_support::netns;
+use skiff_test_support::wait::until_ok;
 use tokio::sync::mpsc;
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
@@ -201,15 +202,11 @@ impl Host {
 
     /// Waits for the logger, a separate process that may lag behind the container.
     pub async fn wait_for_log(&self, pod: &str, holds: impl Fn(&[String]) -> bool) -> Vec<String> {
-        let start = std::time::Instant::now();
-        loop {
+        until_ok(async || {
             let log = self.log(pod, "app");
-            if holds(&log) {
-                return log;
-            }
-            assert!(start.elapsed() < Duration::from_secs(60), "the log is incomplete: {log:#?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            if holds(&log) { Ok(log) } else { Err(format!("the log is incomplete: {log:#?}")) }
+        })
+        .await
     }
 
     /// Ends every process of ours, and takes away mounts and what lies in /run.
@@ -303,21 +300,11 @@ fn remove_cgroups(name: &str) {
 /// An empty network, mounted at this path.
 pub fn make_network_namespace(path: &Path) -> PathBuf {
     std::fs::File::create(path).expect("a file");
-    let mount_point = path.to_path_buf();
-    let thread = std::thread::spawn(move || {
-        use nix::mount::MsFlags;
-        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("root");
-        let own = format!("/proc/self/task/{}/ns/net", nix::unistd::gettid());
-        nix::mount::mount(
-            Some(own.as_str()),
-            &mount_point,
-            None::<&str>,
-            MsFlags::MS_BIND,
-            None::<&str>,
-        )
-        .expect("mounted");
+    netns::within_new(|| {
+        let own = Some("/proc/thread-self/ns/net");
+        nix::mount::mount(own, path, None::<&str>, nix::mount::MsFlags::MS_BIND, None::<&str>)
+            .expect("mounted");
     });
-    thread.join().expect("made");
     path.to_path_buf()
 }
 

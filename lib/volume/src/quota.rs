@@ -172,10 +172,6 @@ fn quota_call(
 }
 
 #[cfg(test)]
-#[path = "../../../lib/kit/tests/support/rerun.rs"]
-mod rerun;
-
-#[cfg(test)]
 mod tests {
     use std::fs;
     use std::io::Write;
@@ -225,6 +221,8 @@ mod tests {
     }
 
     mod as_root {
+        use skiff_test_support::rerun;
+
         use super::*;
 
         /// Runs in a virtual machine, because many kernels lack the quota format that ext4 uses.

@@ -16,8 +16,9 @@ use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome};
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
 use skiff_proxy::diagnose::live::look;
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, Space, eventually, in_ipv6};
+use crate::lab::{Lab, Space, in_ipv6};
 use crate::plan::{Dice, service, slice};
 use crate::policies::{any_policy, namespace, pod, policy};
 use crate::ways;
@@ -193,7 +194,7 @@ fn set(lab: &Lab, api: &Arc<FakeApi>, dice: &mut Dice, seed: u64, family: Words)
     api.put(&PODS, pod("mark/mark", "n1", &marked_pod, step.clone(), json!([])));
     let of_step = json!({"podSelector": {"matchLabels": step}});
     api.put(&NETWORK_POLICIES, policy("mark/mark", of_step));
-    eventually("the kernel has them", || {
+    block_until("the kernel has them", || {
         let to_mark = Case { from: String::new(), to: marked.clone(), port: 80 };
         let traced = lab.node.within(|| Ok(look(&(&question(&to_mark)).into(), None))).unwrap();
         let target = SocketAddr::new(family(PODS_AT[0]).parse().unwrap(), mark_port).to_string();

@@ -7,21 +7,20 @@
 //! stranger     …8, …::8 ───┘
 //! ```
 
-use std::fs::File;
 use std::net::UdpSocket;
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use nix::sched::{CloneFlags, setns};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::Status;
 use skiff_proto::resource::{CONFIG_MAPS, EVENTS, NODES, SERVICES};
 use skiff_proxy::{Config, Mode, announcer};
+use skiff_test_support::netns;
+use skiff_test_support::wait::block_until;
 use tokio_util::sync::CancellationToken;
 
-use crate::lab::{Space, eventually};
+use crate::lab::Space;
 
 const ADDRESSES: [&str; 2] = ["192.0.2.240", "fd00:2::f0"];
 
@@ -70,13 +69,12 @@ impl Node {
 
     fn start_in(mode: Mode, space: &Space, name: &'static str, api: &Arc<FakeApi>) -> Node {
         let (api, shutdown) = (api.clone(), CancellationToken::new());
-        let (stop, space) =
-            (shutdown.clone(), File::open(format!("/var/run/netns/{}", space.name)).unwrap());
+        let (stop, space) = (shutdown.clone(), space.name.clone());
         let node_ip = if name == "n1" { "192.0.2.1" } else { "192.0.2.2" };
         let config = Config { mode, ..Config::new("10.42.0.0/16", node_ip.parse().unwrap(), name) };
         let shared = config.clone();
         let thread = std::thread::spawn(move || {
-            setns(space.as_fd(), CloneFlags::CLONE_NEWNET).unwrap();
+            netns::enter(&space);
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(announcer::run(api, &shared, stop));
@@ -123,7 +121,7 @@ fn one_node_answers_and_another_takes_over_unasked() {
     let n1 = Node::start(&link.n1, "n1", &api);
     let _n2 = Node::start(&link.n2, "n2", &api);
     for address in ADDRESSES {
-        eventually(&format!("{address} at n1"), || {
+        block_until(&format!("{address} at n1"), || {
             ask(&link.client, address);
             neighbour(&link.client, address) == first
         });
@@ -131,13 +129,13 @@ fn one_node_answers_and_another_takes_over_unasked() {
     choose(&api, json!({"n2": ADDRESSES.join(" ")}));
     for address in ADDRESSES {
         // The client asks nobody: it is told.
-        eventually(&format!("{address} at n2"), || neighbour(&link.client, address) == second);
+        block_until(&format!("{address} at n2"), || neighbour(&link.client, address) == second);
     }
     drop(n1);
     // What nobody answers for any more is nobody's.
     choose(&api, json!({}));
     let address = ADDRESSES[0];
-    eventually("nobody has it", || {
+    block_until("nobody has it", || {
         link.client.run(&format!("ip neigh flush to {address} dev eth0"));
         ask(&link.client, address);
         std::thread::sleep(std::time::Duration::from_millis(50));
@@ -153,14 +151,14 @@ fn a_node_that_was_cut_off_is_silent_when_it_hears_the_new_one() {
     choose(&old, json!({"n1": ADDRESSES[0]}));
     choose(&api, json!({"n2": ADDRESSES[0]}));
     let _n1 = Node::start(&link.n1, "n1", &old);
-    eventually("n1 has it", || {
+    block_until("n1 has it", || {
         ask(&link.client, ADDRESSES[0]);
         neighbour(&link.client, ADDRESSES[0]) == mac(&link.n1)
     });
     old.fail("get", &CONFIG_MAPS, usize::MAX, Status::unavailable("cut off"));
     let _n2 = Node::start(&link.n2, "n2", &api);
     for _ in 0..5 {
-        eventually("n2 has it", || {
+        block_until("n2 has it", || {
             ask(&link.client, ADDRESSES[0]);
             neighbour(&link.client, ADDRESSES[0]) == second
         });
@@ -179,7 +177,7 @@ fn another_host_with_the_address_is_told_of() {
     );
     choose(&api, json!({"n1": address}));
     let _n1 = Node::start(&link.n1, "n1", &api);
-    eventually("n1 has it", || {
+    block_until("n1 has it", || {
         ask(&link.client, address);
         neighbour(&link.client, address) == mac(&link.n1)
     });
@@ -189,7 +187,7 @@ fn another_host_with_the_address_is_told_of() {
         || link.stranger.within(|| UdpSocket::bind((address, 0))?.send_to(b"x", "192.0.2.77:9"));
     assert!(claim().is_ok());
     let expected = format!("another host, {}, is also using {address}: ", mac(&link.stranger));
-    eventually("an Event", || {
+    block_until("an Event", || {
         api.all(&EVENTS).iter().any(|event| {
             event["reason"] == "AddressConflict"
                 && event["involvedObject"]["name"] == "web"
@@ -197,7 +195,7 @@ fn another_host_with_the_address_is_told_of() {
         })
     });
     link.stranger.run(&format!("ip addr del {address}/32 dev eth0"));
-    eventually("n1 has it again", || {
+    block_until("n1 has it again", || {
         ask(&link.client, address);
         neighbour(&link.client, address) == mac(&link.n1)
     });
@@ -205,7 +203,7 @@ fn another_host_with_the_address_is_told_of() {
 
 /// Waits until a new request of the client is answered, or is not.
 fn wait_for_answers(link: &Link, is_answered: bool) {
-    eventually(&format!("answered: {is_answered}"), || {
+    block_until(&format!("answered: {is_answered}"), || {
         link.client.run(&format!("ip neigh flush to {} dev eth0", ADDRESSES[0]));
         ask(&link.client, ADDRESSES[0]);
         std::thread::sleep(std::time::Duration::from_millis(50));
@@ -236,7 +234,7 @@ fn a_node_reports_its_networks_and_an_interface_that_is_down() {
     choose(&api, json!({"n1": ADDRESSES[0]}));
     let n1 = Node::start(&link.n1, "n1", &api);
     let reports = |networks: &str, has_problem: bool| {
-        eventually(&format!("{networks:?}, problem: {has_problem}"), || {
+        block_until(&format!("{networks:?}, problem: {has_problem}"), || {
             api.all(&NODES)[0]["metadata"]["annotations"]["skiff.dev/networks"] == networks
                 && n1.config.problem.borrow().is_some() == has_problem
         });
@@ -256,7 +254,7 @@ fn the_kernel_answers_for_a_stopped_node_until_the_address_moves() {
     let resolve = |address| {
         link.client.run("ip neigh flush dev eth0");
         ask(&link.client, address);
-        eventually("a response or a timeout", || {
+        block_until("a response or a timeout", || {
             !link.client.run(&format!("ip neigh show {address}")).contains("INCOMPLETE")
         });
         neighbour(&link.client, address)
@@ -264,7 +262,7 @@ fn the_kernel_answers_for_a_stopped_node_until_the_address_moves() {
     for (space, name) in [(&link.n1, "n1"), (&link.n2, "n2")] {
         choose(&api, json!({name: ADDRESSES.join(" ")}));
         let node = Node::start(space, name, &api);
-        eventually("the table", || space.run("nft list ruleset").contains("timeout 2m expires"));
+        block_until("the table", || space.run("nft list ruleset").contains("timeout 2m expires"));
         drop(node);
         assert_eq!(ADDRESSES.map(resolve), [mac(space), mac(space)]);
     }

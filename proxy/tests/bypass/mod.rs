@@ -13,11 +13,12 @@ use skiff_proto::resource::PODS;
 use skiff_proxy::Mode;
 use skiff_proxy::policy::model::Interface;
 use skiff_proxy::policy::{self, Gate};
+use skiff_test_support::wait::block_until;
 
 use self::frames::{
     Mac, Packet, Payload, Tap, Wrapping, ethernet, ipv6, link_local, marker, octets, with_options,
 };
-use crate::lab::{Lab, RESPONSE_TIMEOUT, Running, Space, ask_udp, eventually, in_ipv6};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, Running, Space, ask_udp, in_ipv6};
 use crate::plan::{service, slice};
 use crate::policies::services::{deny, is_open, put, responds};
 use crate::policies::{namespace, pod, policy};
@@ -139,7 +140,8 @@ fn services(endpoint: &str) -> Vec<Value> {
 
 /// Every combination of addresses, protocol and wrapping that a pod might try.
 fn attempts(node: &Node, sender: &Pod, [db, friend, bystander]: [&Pod; 3]) -> Vec<Packet> {
-    use {Payload::*, Wrapping::*};
+    use Payload::*;
+    use Wrapping::*;
     let mut packets = Vec::new();
     for is_ipv6 in [false, true] {
         let ip = |text| ip(text, is_ipv6);
@@ -194,7 +196,7 @@ pub fn send_forged_packets(mode: Mode) {
     // What is allowed arrives, so the frames are well formed and the captures work.
     let mut number = 0;
     let mut arrives = |from: &Pod, packet: Packet, at: &mut Tap| {
-        eventually(&format!("{packet:?} arrives"), || {
+        block_until(&format!("{packet:?} arrives"), || {
             number += 1;
             packet.frames(number).iter().for_each(|frame| from.tap.send(frame));
             std::thread::sleep(std::time::Duration::from_millis(5));
@@ -305,7 +307,7 @@ fn without_any_policy_a_pod_cannot_claim_another_address() {
     for (number, (what, is_allowed, frame)) in (0..).zip(cases) {
         sender.tap.send(&frame(number));
         match is_allowed {
-            true => eventually(what, || bystander.tap.seen().contains(&number)),
+            true => block_until(what, || bystander.tap.seen().contains(&number)),
             false => assert!(!bystander.tap.seen().contains(&number), "{what}"),
         }
     }
@@ -331,7 +333,7 @@ fn policies_hold_until_the_interface_is_gone() {
     assert!(responds(&later.space, "192.0.2.2:8080"));
     assert!(!is_open(&web.space, "192.0.2.2:8080"), "after a restart, which loses its labels");
     node.gate.release("web");
-    eventually("its address leaves the rules", || !node.lab.policies().contains("10.42.0.10"));
+    block_until("its address leaves the rules", || !node.lab.policies().contains("10.42.0.10"));
 }
 
 #[test]
@@ -346,7 +348,7 @@ fn a_new_pod_does_not_inherit_the_connections_of_its_address() {
     };
     let old = node.start_pod("open/old", "10.42.0.10");
     let socket = connect(&old);
-    eventually("the old pod has a connection", || ask_udp(&socket).is_ok());
+    block_until("the old pod has a connection", || ask_udp(&socket).is_ok());
     node.lab.node.run(&format!("ip link del {}", old.link()));
     node.gate.release("old");
     // The API still has the old pod.
@@ -363,21 +365,21 @@ fn guards_follow_the_namespace_label_and_are_restored() {
     node.lab.node.run("ip route add 10.99.0.0/16 via 10.42.0.10");
     gateway.tap.send(&routed.frames(1)[0]);
     put(&node.api, &[namespace("open", json!({"skiff.dev/pod-routing": "allowed"}))]);
-    eventually("a pod that may route does", || {
+    block_until("a pod that may route does", || {
         gateway.tap.send(&routed.frames(2)[0]);
         node.outside.seen().contains(&2)
     });
     assert!(!node.outside.seen().contains(&1));
     put(&node.api, &[namespace("open", json!({}))]);
-    eventually("it is guarded again", || node.filters(&gateway) == 2);
+    block_until("it is guarded again", || node.filters(&gateway) == 2);
     for damage in ["qdisc del dev LINK clsact", "filter del dev LINK ingress"] {
         node.lab.node.run(&format!("tc {}", damage.replace("LINK", &gateway.link())));
-        eventually(&format!("restored after tc {damage}"), || node.filters(&gateway) == 2);
+        block_until(&format!("restored after tc {damage}"), || node.filters(&gateway) == 2);
     }
     // A pod of an earlier release has no guard.
     node.policies.take().unwrap().stop();
     node.lab.node.within(|| Ok(policy::cleanup())).unwrap().unwrap();
     assert_eq!(node.filters(&gateway), 0);
     let _policies = node.lab.enforce_on(&node.api, vec![gateway.interface.clone()]);
-    eventually("a running pod gets a guard", || node.filters(&gateway) == 2);
+    block_until("a running pod gets a guard", || node.filters(&gateway) == 2);
 }

@@ -12,19 +12,16 @@
 
 #![allow(dead_code, clippy::unwrap_used)]
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::ops::Range;
-use std::os::fd::AsFd;
+use std::ops::{Deref, Range};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use nix::sched::{CloneFlags, setns};
 use skiff_client::testing::FakeApi;
 use skiff_handover::Handover;
 use skiff_proxy::model::counters::Counts;
@@ -32,6 +29,7 @@ use skiff_proxy::policy::builtin::Builtins;
 use skiff_proxy::policy::model::Interface;
 use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
+use skiff_test_support::netns::{self, Namespace};
 use socket2::{Domain, Socket, Type};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -39,37 +37,26 @@ use tokio_util::sync::CancellationToken;
 /// How long to wait for a response that must come, even on a busy host.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+/// A network namespace, with what these tests ask of it.
+pub struct Space(Namespace);
 
-/// One network namespace.
-pub struct Space {
-    pub name: String,
+impl Deref for Space {
+    type Target = Namespace;
+
+    fn deref(&self) -> &Namespace {
+        &self.0
+    }
 }
 
 impl Space {
     pub fn new(what: &str) -> Space {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let space = Space { name: format!("skpx-{}-{number}-{what}", std::process::id()) };
-        run("ip", &["netns", "add", &space.name]);
-        space.run("ip link set lo up");
-        space
+        Space(Namespace::new(what))
     }
 
     /// Runs a line inside, words apart by blanks; it must succeed.
     pub fn run(&self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').collect();
-        run("ip", &[&["netns", "exec", &self.name], &words[..]].concat())
-    }
-
-    pub fn within<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        let space = File::open(format!("/var/run/netns/{}", self.name))?;
-        std::thread::scope(|scope| {
-            let thread = scope.spawn(|| {
-                setns(space.as_fd(), CloneFlags::CLONE_NEWNET)?;
-                work()
-            });
-            thread.join().unwrap()
-        })
+        self.0.run(words[0], &words[1..])
     }
 
     /// Serves TCP and UDP on a port until the test ends: answers with its own name and the caller's address.
@@ -149,12 +136,6 @@ pub fn ask_udp(socket: &UdpSocket) -> io::Result<String> {
     socket.send(b"who")?;
     let length = receive(socket, &mut buffer)?;
     Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
-}
-
-impl Drop for Space {
-    fn drop(&mut self) {
-        let _ = Command::new("ip").args(["netns", "del", &self.name]).output();
-    }
 }
 
 /// What stands for an address, prefix or family of the lab in IPv6, in any text.
@@ -390,12 +371,12 @@ impl Lab {
         part: impl FnOnce(Config, CancellationToken, Box<dyn FnOnce() + Send>) -> Part + Send + 'static,
     ) -> (Running, std::sync::mpsc::Receiver<()>) {
         let (sender, receiver) = std::sync::mpsc::channel();
-        let space = File::open(format!("/var/run/netns/{}", self.node.name)).unwrap();
+        let space = self.node.name.clone();
         let (shutdown, cluster_cidr) = (CancellationToken::new(), self.cluster_cidr);
         let (listening, builtins) = (self.listening.clone(), self.builtins.clone());
         let stop = shutdown.clone();
         let thread = std::thread::spawn(move || {
-            setns(space.as_fd(), CloneFlags::CLONE_NEWNET).unwrap();
+            netns::enter(&space);
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let config = Config::new(cluster_cidr, "192.0.2.1".parse().unwrap(), "n1");
@@ -429,29 +410,6 @@ impl Drop for Running {
         self.shutdown.cancel();
         self.thread.take().map(JoinHandle::join);
     }
-}
-
-/// Waits for something that comes true by itself.
-#[track_caller]
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < Duration::from_secs(60), "still not so: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
-fn run(program: &str, args: &[&str]) -> String {
-    let output = Command::new(program)
-        .args(args)
-        .output()
-        .unwrap_or_else(|error| panic!("{program}: {error}"));
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success(),
-        "{program} {args:?} (needs root, iproute2 and iptables): {said}"
-    );
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Like `recv`. With a read timeout, the kernel ends that call for a signal, even for the ignored one

@@ -3,16 +3,13 @@
 //! The hosts are on the bridge of `lan`, 192.0.2.0/24 and fd92::/64, which is also their default gateway. Node N has
 //! the pod CIDRs 10.42.N.0/24 and fd42:0:0:N::/64, and one pod with their third address.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::net::{IpAddr, UdpSocket};
-use std::os::fd::AsFd;
 use std::process::Command;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
@@ -20,10 +17,12 @@ use skiff_cni::backend::Backend;
 use skiff_proto::model::{NETWORK_WARNING, PathProblem};
 use skiff_proto::resource::NODES;
 use skiff_proxy::pod_network::{self, Config, firewall, path_check};
+use skiff_test_support::netns;
+use skiff_test_support::wait::block_until;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
-use crate::lab::{RESPONSE_TIMEOUT, Space, eventually};
+use crate::lab::{RESPONSE_TIMEOUT, Space};
 
 /// Every response of a pod contains it.
 pub const PAYLOAD: &str = "pod-payload";
@@ -184,9 +183,10 @@ impl Node {
         let (api, config, shutdown) =
             (self.api.clone(), self.config.clone(), CancellationToken::new());
         self.host.within(|| pod_network::fail_closed(&config).map_err(io::Error::other)).unwrap();
-        let (space, stop) = (File::open(self.path(&self.host)).unwrap(), shutdown.clone());
+        let space = self.host.name.clone();
+        let stop = shutdown.clone();
         let thread = std::thread::spawn(move || {
-            setns(space.as_fd(), CloneFlags::CLONE_NEWNET).unwrap();
+            netns::enter(&space);
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let proxy = skiff_proxy::Config::new(
@@ -210,21 +210,17 @@ impl Node {
         }
     }
 
-    fn path(&self, space: &Space) -> String {
-        format!("/var/run/netns/{}", space.name)
-    }
-
     /// Connects the pod with the CNI plugin, and serves on its port 8080.
     pub fn start_pod(&self) {
         let path = self.config.data_dir.join("cni/net.d/10-skiff.conflist");
-        eventually("the CNI configuration is written", || path.exists());
+        block_until("the CNI configuration is written", || path.exists());
         let list: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         let mut conf = list["plugins"][0].clone();
         (conf["name"], conf["cniVersion"]) = (list["name"].clone(), list["cniVersion"].clone());
         let env = |name: &str| match name {
             "CNI_COMMAND" => Some("ADD".to_owned()),
             "CNI_CONTAINERID" => Some("pod".to_owned()),
-            "CNI_NETNS" => Some(self.path(&self.pod)),
+            "CNI_NETNS" => Some(self.pod.path()),
             "CNI_IFNAME" => Some("eth0".to_owned()),
             "CNI_PATH" => Some("/nonexistent".to_owned()),
             _ => None,
@@ -246,7 +242,7 @@ impl Node {
     pub fn wait_for(&self, other: &Node) {
         for (from, to) in self.addresses(2).into_iter().zip(other.addresses(2)) {
             let expected = format!("{PAYLOAD} {from}");
-            eventually(&format!("{from} reaches {to}"), || {
+            block_until(&format!("{from} reaches {to}"), || {
                 ask(&self.pod, to, 8080).is_some_and(|got| got == expected)
             });
         }

@@ -10,9 +10,10 @@ use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::Value;
 use skiff_cni::backend::{self, Backend};
 use skiff_proto::resource::EVENTS;
+use skiff_test_support::wait::block_until;
 
 use self::hosts::{Cluster, Node, PAYLOAD, ask, pair, sh, udp};
-use crate::lab::{self, Space, eventually};
+use crate::lab::{self, Space};
 
 /// A VXLAN packet for `receiver`, with a datagram from 10.42.1.77 to port 9 of the pod on node 2.
 fn forged(receiver: &Node, vni: u32, text: &str) -> Vec<u8> {
@@ -75,10 +76,10 @@ fn only_nodes_can_use_the_tunnel(ipv6_first: bool) {
     ));
 
     let rules = || sh(&two.host, "nft list table inet skiff-tunnel 2>&1 || true");
-    eventually("node 2 knows node 1's backend", || !rules().contains("10.42.1.0/24"));
+    block_until("node 2 knows node 1's backend", || !rules().contains("10.42.1.0/24"));
     let before = rules();
     two.host.run("nft flush ruleset");
-    eventually("the table is restored", || rules() == before);
+    block_until("the table is restored", || rules() == before);
     for (_, socket, packet, to) in &attempts {
         socket.send_to(packet, to).unwrap();
     }
@@ -122,7 +123,7 @@ fn pods_stay_connected_while_a_cluster_switches_between_vxlan_and_auto() {
 
     two.config.backend = Backend::Auto;
     two.start();
-    eventually("node 2 routes directly", || {
+    block_until("node 2 routes directly", || {
         two.host.run("ip route").contains("10.42.1.0/24 via 192.0.2.1")
     });
     two.wait_for(&one);
@@ -178,7 +179,7 @@ fn links_are_repaired() {
     ];
     for damage in [of_link("skiff-vxlan"), of_link("skiff0"), others.to_vec()].concat() {
         sh(&two.host, &damage);
-        eventually(&format!("repaired after: {damage}"), || link_state(&two.host) == healthy);
+        block_until(&format!("repaired after: {damage}"), || link_state(&two.host) == healthy);
         two.host.run("ip neigh flush dev skiff0");
         one.wait_for(&two);
     }
@@ -197,14 +198,14 @@ fn a_fault_that_cannot_be_repaired_is_reported_until_it_ends() {
     let one = cluster.node(1, Backend::Vxlan);
     let taken = udp(&one.host, "0.0.0.0:8472");
     let _two = cluster.node(2, Backend::Vxlan);
-    eventually("the Node has a warning", || {
+    block_until("the Node has a warning", || {
         one.warning().contains("another program uses UDP port 8472")
     });
-    eventually("there is an Event", || {
+    block_until("there is an Event", || {
         cluster.api.all(&EVENTS).iter().any(|event| event["reason"] == "PodNetworkFault")
     });
     drop(taken);
-    eventually("the warning is removed", || one.warning().is_empty());
+    block_until("the warning is removed", || one.warning().is_empty());
 }
 
 #[test]
@@ -215,11 +216,11 @@ fn a_vpn_that_takes_the_packets_for_pods_is_reported_with_its_fix() {
     sh(&one.host, "ip route add throw 192.0.2.0/24 table 52");
     for rule in ["priority 5270", "priority 50 from 10.42.0.0/16", "priority 200 iif skiff0"] {
         sh(&one.host, &format!("ip rule add {rule} lookup 52"));
-        eventually(rule, || one.warning().contains("its own pods to vpn0"));
+        block_until(rule, || one.warning().contains("its own pods to vpn0"));
         let warning = one.warning();
         let (_, fix) = warning.rsplit_once(": ").unwrap();
         sh(&one.host, fix);
-        eventually("the warning is removed", || one.warning().is_empty());
+        block_until("the warning is removed", || one.warning().is_empty());
         two.wait_for(&one);
         sh(&one.host, &format!("ip rule delete {rule}; {}", fix.replace("add", "delete")));
     }
@@ -245,7 +246,7 @@ fn ipv6_pods_work_on_a_link_with_an_mtu_of_1280() {
 
     one.config.pod_mtu = Some(1300);
     one.start();
-    eventually("--pod-mtu applies", || sh(&one.host, "ip link").contains("mtu 1300"));
+    block_until("--pod-mtu applies", || sh(&one.host, "ip link").contains("mtu 1300"));
     one.wait_for(&two);
 }
 
@@ -253,7 +254,7 @@ fn ipv6_pods_work_on_a_link_with_an_mtu_of_1280() {
 fn vxlan_over_ipv6_reports_a_link_that_is_too_small() {
     let cluster = Cluster { link_mtu: 1280, ipv6_first: true, ..Cluster::new() };
     let [one, _two] = pair(&cluster, Backend::Vxlan);
-    eventually("the Node has a warning", || one.warning().contains("needs an MTU of 1350"));
+    block_until("the Node has a warning", || one.warning().contains("needs an MTU of 1350"));
 }
 
 /// This needs no WireGuard in the kernel.
@@ -291,12 +292,12 @@ fn a_node_that_switches_to_wireguard_sends_nothing_readable() {
     nothing_leaks(&one, &mut capture);
 
     one.start();
-    eventually("the Node has a warning", || one.warning().contains("pods of n2 is blocked"));
+    block_until("the Node has a warning", || one.warning().contains("pods of n2 is blocked"));
     nothing_leaks(&one, &mut capture);
 
     one.config.backend = Backend::Vxlan;
     one.start();
     one.wait_for(&two);
     assert!(!one.host.run("ip route").contains("unreachable"));
-    eventually("the warning is removed", || one.warning().is_empty());
+    block_until("the warning is removed", || one.warning().is_empty());
 }

@@ -10,12 +10,13 @@ use skiff_client::Target;
 use skiff_cni::backend::{self, Backend};
 use skiff_proto::model::WIREGUARD_KEY;
 use skiff_proto::resource::NODES;
+use skiff_test_support::rerun;
+use skiff_test_support::wait::block_until;
 
 use super::full_size_packets_pass;
 use super::hosts::{Cluster, Node, PAYLOAD, ask, pair, sh, udp};
-use crate::lab::{Space, eventually};
+use crate::lab::Space;
 use crate::plan::{service, slice};
-use crate::rerun;
 use crate::ways::apply;
 
 mod release_check {
@@ -94,7 +95,7 @@ fn switch_and_repair() {
             let _ = sender.send_to(PAYLOAD.as_bytes(), (to, 8080));
         }
         one.wait_for(two);
-        eventually("the node reaches the pod", || {
+        block_until("the node reaches the pod", || {
             ask(&one.host, two.addresses(2)[0], 8080).is_some()
         });
     }
@@ -104,7 +105,7 @@ fn switch_and_repair() {
         cluster.register(Space::new("copier"), 3, &["192.0.2.3".to_owned()], Backend::Wireguard);
     let target = Target::one(&NODES, "", "n3");
     cluster.api.edit(&target, |node| node["metadata"]["annotations"] = json!({WIREGUARD_KEY: key}));
-    eventually("node 1 has seen the copy", || wg(one, "allowed-ips").contains("10.42.3.0/24"));
+    block_until("node 1 has seen the copy", || wg(one, "allowed-ips").contains("10.42.3.0/24"));
     one.wait_for(two);
     cluster.api.remove(&NODES, "", "n3");
 
@@ -116,7 +117,7 @@ fn switch_and_repair() {
         node.start();
     }
     let [one, two] = &nodes;
-    eventually("the keys are withdrawn", || {
+    block_until("the keys are withdrawn", || {
         nodes.iter().all(|node| node.annotation(WIREGUARD_KEY).is_none())
     });
     one.wait_for(two);
@@ -161,7 +162,7 @@ fn sites() {
         to.wait_for(from);
     }
     let seen = || server.annotation("skiff.dev/wireguard-endpoints").unwrap_or_default();
-    eventually("the server publishes the NAT's address", || seen().contains("192.0.2.3:"));
+    block_until("the server publishes the NAT's address", || seen().contains("192.0.2.3:"));
 
     let ports = json!([{"name": "http", "port": 80, "nodePort": 30080}]);
     let web =
@@ -169,7 +170,7 @@ fn sites() {
     apply(&cluster.api, &[web, slice("web", ("http", "TCP", 8080), &["10.42.3.2@n3"])]);
     let response =
         |from: &Space, to: &str, port| ask(from, to.parse().unwrap(), port).unwrap_or_default();
-    eventually("the cluster IP responds", || {
+    block_until("the cluster IP responds", || {
         response(&public.pod, "10.43.0.10", 80).ends_with(" 10.42.2.2")
     });
     assert!(response(&public.host, "10.43.0.10", 80).ends_with(" 10.42.2.0"));
@@ -181,14 +182,14 @@ fn sites() {
         &client,
         "ip link set eth0 up; ip addr add 198.51.100.2/24 dev eth0; ip route add default via 198.51.100.1",
     );
-    eventually("the node port responds", || {
+    block_until("the node port responds", || {
         response(&client, "192.0.2.2", 30080).ends_with(" 10.42.2.0")
     });
 
     // The deleted node keeps its configuration, and its peers drop it.
     let key = hidden.annotation(WIREGUARD_KEY).unwrap();
     cluster.api.remove(&NODES, "", "n3");
-    eventually("the peer is removed", || !wg(&public, "peers").contains(&key));
+    block_until("the peer is removed", || !wg(&public, "peers").contains(&key));
     assert_eq!(response(&hidden.pod, "10.42.2.2", 8080), "");
     assert_eq!(response(&client, "192.0.2.2", 30080), "");
     udp(&public.pod, "0.0.0.0:0").send_to(PAYLOAD.as_bytes(), "10.42.3.2:8080").unwrap();

@@ -10,11 +10,12 @@ use skiff_proto::model::NodeTraceSpec;
 use skiff_proxy::Mode;
 use skiff_proxy::diagnose::live::look;
 use skiff_proxy::policy::builtin::Builtins;
+use skiff_test_support::wait::block_until;
 use socket2::{Domain, Socket, Type};
 
 use super::policy;
 use super::services::{is_open, one_and_two, put};
-use crate::lab::{Lab, Space, eventually, in_ipv6};
+use crate::lab::{Lab, Space, in_ipv6};
 use crate::plan::{service, slice};
 
 /// The Service shares its port with the ingress. In the `ipvs` and `userspace` modes its address is local, too.
@@ -102,11 +103,11 @@ fn check(mode: Mode, family: fn(&str) -> String) {
         let expected = TARGETS.map(|(name, ..)| name == allowed || name == "kubelet");
         let at = |address, port| SocketAddr::new(family(address).parse().unwrap(), port);
         let reaches = |from: &Space, address, port| is_open(from, &at(address, port).to_string());
-        eventually(&format!("{mode}, {dns}: only {allowed:?} is allowed"), || {
+        block_until(&format!("{mode}, {dns}: only {allowed:?} is allowed"), || {
             TARGETS.map(|(_, address, port)| reaches(&lab.two, address, port)) == expected
         });
         for ((name, address, port), expected) in TARGETS.into_iter().zip(expected) {
-            eventually("a pod without a policy connects", || reaches(&lab.one, address, port));
+            block_until("a pod without a policy connects", || reaches(&lab.one, address, port));
             // The userspace proxy checks connections to Services itself.
             if name == "service" && mode == Mode::Userspace {
                 continue;
@@ -131,7 +132,7 @@ fn check(mode: Mode, family: fn(&str) -> String) {
         lab.two.run("ip addr add fe80::6/64 dev eth0 nodad");
         let link = lab.two.within(|| Ok(nix::net::if_::if_nametoindex("eth0")?)).unwrap();
         let reaches = |port: u16| is_open(&lab.two, &format!("[fe80::1%{link}]:{port}"));
-        eventually("the node answers at its link-local address", || reaches(10250));
+        block_until("the node answers at its link-local address", || reaches(10250));
         assert!(!reaches(80));
     }
 }

@@ -7,9 +7,10 @@ use skiff_client::testing::FakeApi;
 use skiff_proto::Resource;
 use skiff_proto::resource::{ENDPOINT_SLICES, NAMESPACES, NETWORK_POLICIES, PODS, SERVICES};
 use skiff_proxy::Mode;
+use skiff_test_support::wait::block_until;
 
 use super::{namespace, pod, policy};
-use crate::lab::{Lab, Space, eventually};
+use crate::lab::{Lab, Space};
 use crate::plan::{service, slice};
 
 fn resource(object: &Value) -> Resource {
@@ -70,7 +71,7 @@ pub fn services_lead_to_pods_under_policies(mode: Mode) {
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
     assert!(responds(&lab.two, "10.43.0.10:80") && responds(&lab.client, "192.0.2.1:30080"));
     put(&api, &[deny("shop/deny")]);
-    eventually("nobody gets through", || {
+    block_until("nobody gets through", || {
         !is_open(&lab.two, "10.43.0.10:80") && !is_open(&lab.client, "192.0.2.1:30080")
     });
     assert!(responds(&lab.one, "10.43.0.10:80"), "a pod reaches itself through its service");
@@ -78,6 +79,6 @@ pub fn services_lead_to_pods_under_policies(mode: Mode) {
     let one = json!([{"podSelector": {"matchLabels": {"app": "one"}}}]);
     let allow = json!({"podSelector": {}, "ingress": [{"from": two}], "egress": [{"to": one}]});
     put(&api, &[policy("shop/allow", allow)]);
-    eventually("two gets through", || is_open(&lab.two, "10.43.0.10:80"));
+    block_until("two gets through", || is_open(&lab.two, "10.43.0.10:80"));
     assert!(!is_open(&lab.client, "192.0.2.1:30080"));
 }

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::{ENDPOINT_SLICES, NODES, SERVICES};
 use skiff_proxy::Mode;
+use skiff_test_support::wait::block_until;
 
-use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, ask_udp, eventually, in_ipv6};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, ask_udp, in_ipv6};
 use crate::plan::{service, slice};
 
 pub const TARGET: (&str, &str, u16) = ("http", "TCP", 8080);
@@ -253,16 +254,16 @@ pub fn connections_are_counted(mode: Mode) {
     }
     // IPVS adds them up every two seconds.
     let counts = || lab.traffic("10.42.0.5:8080");
-    eventually("three were counted", || counts().connections == 3);
+    block_until("three were counted", || counts().connections == 3);
     let answers = 3 * "one 10.42.0.1".len() as u64;
     match mode {
         Mode::Iptables => assert_eq!((counts().packets, counts().bytes), (None, None)),
         Mode::Userspace => assert_eq!((counts().packets, counts().bytes), (None, Some(answers))),
-        Mode::Ipvs => eventually("their packets were counted", || {
+        Mode::Ipvs => block_until("their packets were counted", || {
             counts().packets > Some(0) && counts().bytes > Some(answers)
         }),
         // Three packets to begin, one with the answer, and those that end it; each with its headers.
-        _ => eventually("their packets were counted", || {
+        _ => block_until("their packets were counted", || {
             let (packets, bytes) = (counts().packets.unwrap(), counts().bytes.unwrap());
             packets >= 3 * 6 && bytes >= answers + packets * 40 && bytes < answers + packets * 100
         }),
@@ -332,7 +333,7 @@ pub fn no_request_is_lost_while_endpoints_change(mode: Mode) {
             if number % 10 == 8 && is_exact {
                 let pod = if *set == SETS[0] { "one" } else { "two" };
                 streaks.iter().for_each(|streak| streak.lock().unwrap().1 = 0);
-                eventually(&format!("{mode}: only pod {pod} responds"), || {
+                block_until(&format!("{mode}: only pod {pod} responds"), || {
                     streaks.iter().all(|streak| {
                         let streak = streak.lock().unwrap();
                         streak.0 == pod && streak.1 >= 20
@@ -357,7 +358,7 @@ pub fn no_request_is_lost_while_endpoints_change(mode: Mode) {
     let flows = || lab.node.run("cat /proc/net/nf_conntrack");
     let is_stale = |flow: &str| flow.contains("dport=53 ") && flow.contains("src=10.42.0.5 ");
     if is_exact {
-        eventually(&format!("{mode}: no flow leads to a removed pod"), || {
+        block_until(&format!("{mode}: no flow leads to a removed pod"), || {
             !flows().lines().any(is_stale)
         });
     }
@@ -390,7 +391,7 @@ pub fn the_node_can_be_an_endpoint(mode: Mode) {
         };
         for who in ["one", "node", "client"] {
             for address in ["10.43.0.10", "198.51.100.7"] {
-                eventually(&format!("{mode}, {name}: {who} reaches {address}"), || {
+                block_until(&format!("{mode}, {name}: {who} reaches {address}"), || {
                     ask(who, address).starts_with("node ")
                 });
             }

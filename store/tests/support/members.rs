@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use skiff_store::kv::Kv as _;
 use skiff_store::{Config, InitialMember, Store};
+use skiff_test_support::wait::until;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 
@@ -96,7 +96,7 @@ pub async fn three_with(dir: &Path, change: impl Fn(&mut Config)) -> Vec<Member>
 /// Waits until a member leads and serves a linearizable read, and returns its index.
 pub async fn leader(members: &[Member]) -> usize {
     let mut leader = None;
-    eventually("a leader", async || {
+    until("a leader", async || {
         leader = members.iter().position(|member| {
             let status = member.store.status();
             status.leader == status.member_id
@@ -108,21 +108,10 @@ pub async fn leader(members: &[Member]) -> usize {
     leader.unwrap()
 }
 
-/// Until it holds.
-pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    for _ in 0..1200 {
-        if holds().await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("{what}: not in 60 s");
-}
-
 pub async fn wait_for(store: &Store, key: &str, expected: &str) {
     let mut request = one(key);
     request.serializable = true;
-    eventually(&format!("{key} arrives"), async || {
+    until(&format!("{key} arrives"), async || {
         let got = store.range(request.clone()).await.unwrap().kvs.pop();
         got.is_some_and(|kv| kv.value == expected)
     })

@@ -204,7 +204,9 @@ impl Cluster {
                 String::from_utf8_lossy(&found.stderr),
                 self.log()
             );
-            std::thread::sleep(crate::pause_after(begin.elapsed()).max(START_PAUSE));
+            std::thread::sleep(
+                skiff_test_support::wait::pause_after(begin.elapsed()).max(START_PAUSE),
+            );
         }
     }
 

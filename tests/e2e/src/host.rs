@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use skiff_test_support::netns::{self, ip};
+
 use crate::reservation::Reservation;
 use crate::store::lan::Lan;
 
@@ -29,13 +31,12 @@ impl Host {
         let [gateway, address] = [1, 2].map(|host| format!("198.18.{third}.{}", fourth + host));
         let host = Self { name, address, hostname: None, outside, _link: Some(link) };
         let name = &host.name;
-        ip(&format!("netns add {name}"));
+        netns::add(name);
         ip(&format!("link add {} type veth peer name {inside} netns {name}", host.outside));
         ip(&format!("addr add {gateway}/30 dev {}", host.outside));
         ip(&format!("link set {} up", host.outside));
         ip(&format!("-n {name} addr add {}/30 dev {inside}", host.address));
         ip(&format!("-n {name} link set {inside} up"));
-        ip(&format!("-n {name} link set lo up"));
         add_dead_end_route(name, &inside, "192.0.0.8");
         host
     }
@@ -123,13 +124,13 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        let quiet = |args: &str| {
-            let _ = Command::new("ip").args(args.split(' ')).stderr(Stdio::null()).status();
-        };
         if !self.outside.is_empty() {
-            quiet(&format!("link del {}", self.outside));
+            let _ = Command::new("ip")
+                .args(["link", "del", &self.outside])
+                .stderr(Stdio::null())
+                .status();
         }
-        quiet(&format!("netns del {}", self.name));
+        netns::delete(&self.name);
     }
 }
 
@@ -138,12 +139,4 @@ impl Drop for Host {
 fn add_dead_end_route(namespace: &str, link: &str, router: &str) {
     ip(&format!("-n {namespace} neighbor add {router} lladdr 02:00:00:00:00:01 dev {link}"));
     ip(&format!("-n {namespace} route add default via {router} dev {link} onlink"));
-}
-
-fn ip(args: &str) {
-    let done = Command::new("ip")
-        .args(args.split(' '))
-        .output()
-        .expect("ip (package iproute2) does not start");
-    assert!(done.status.success(), "ip {args}: {}", String::from_utf8_lossy(&done.stderr));
 }

@@ -1,6 +1,5 @@
 //! A backend, and clients of a node's ingress and DNS server. All are threads in the node's network namespace.
 
-use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, setns};
+use skiff_test_support::netns;
 
 use crate::{TIMEOUT, eventually};
 
@@ -30,8 +29,7 @@ impl Target {
     ) -> JoinHandle<T> {
         let this = self.clone();
         thread::spawn(move || {
-            let namespace = File::open(format!("/run/netns/{}", this.netns)).expect("a namespace");
-            setns(namespace, CloneFlags::CLONE_NEWNET).expect("enters the namespace");
+            netns::enter(&this.netns);
             work(this)
         })
     }

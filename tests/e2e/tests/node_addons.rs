@@ -1,13 +1,10 @@
 //! Static pods, device plugins and the manifests directory, with a real server and containerd.
 
-#[path = "../../../kubelet/tests/devices/plugin.rs"]
-#[allow(dead_code, reason = "the kubelet's tests use the rest")]
-mod plugin;
-
 use std::path::Path;
 
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::{TIMEOUT, eventually};
+use skiff_test_support::device_plugin;
 
 fn write(path: &Path, text: &str) {
     std::fs::create_dir_all(path.parent().expect("a parent")).expect("the directory");
@@ -99,7 +96,7 @@ fn a_pod_is_scheduled_once_a_plugin_offers_its_device() {
     cluster.wait_described(&["pod", "user"], "Insufficient example.com/widget");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let dir = cluster.path("data/kubelet/device-plugins");
-    let _plugin = runtime.block_on(plugin::Plugin::start(&dir, &["a"]));
+    let _plugin = runtime.block_on(device_plugin::Plugin::start(&dir, &["a"]));
     cluster.wait_field(&["pod", "user"], "{.status.phase}", "Running", TIMEOUT);
     let script = "test -c /dev/widget-a && : < /dev/widget-a && test -S /var/lib/kubelet/device-plugins/kubelet.sock && echo $WIDGETS";
     assert_eq!(cluster.skiff(&["exec", "user", "--", "sh", "-c", script]), "a\n");

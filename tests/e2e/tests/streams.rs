@@ -13,6 +13,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::pty::{Winsize, openpty};
 use skiff_e2e::cluster::{Cluster, binary, root};
 use skiff_e2e::{eventually, images, kubectl};
+use skiff_test_support::netns;
 
 const SOON: Duration = Duration::from_secs(120);
 const BODY_BYTES: usize = 8 << 20;
@@ -266,11 +267,11 @@ fn ports_are_forwarded(client: &Client<'_>) {
     let address = address.unwrap_or_else(|| panic!("{line:?}")).to_owned();
     // A client waits for its own words to be read.
     let reading = std::thread::spawn(move || said.read_to_string(&mut String::new()));
-    let namespace = File::open(format!("/run/netns/{}", client.cluster.host.name)).expect("a host");
+    let namespace = &client.cluster.host.name;
     std::thread::scope(|scope| {
         for _ in 0..5 {
             scope.spawn(|| {
-                nix::sched::setns(&namespace, nix::sched::CloneFlags::CLONE_NEWNET).expect("enter");
+                netns::enter(namespace);
                 for (path, expected) in [("/big", BODY_BYTES), ("/cgi-bin/index.cgi", 1)] {
                     let length = fetch(&address, path);
                     assert!(length >= expected, "{path}: {length} bytes of {expected}");

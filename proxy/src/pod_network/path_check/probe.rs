@@ -262,8 +262,7 @@ mod tests {
     mod as_root {
         use std::fs::File;
 
-        use nix::sched::{CloneFlags, unshare};
-        use skiff_host::netns::{on_new_thread, within};
+        use skiff_host::netns::within;
         use skiff_host::program::Program;
 
         use super::super::*;
@@ -285,11 +284,8 @@ mod tests {
         /// Two hosts on one link, with plain routes as in host-gw. They have no pod bridge yet.
         fn hosts() -> [File; 2] {
             let hosts = [0, 1].map(|_| {
-                on_new_thread(|| {
-                    unshare(CloneFlags::CLONE_NEWNET)?;
-                    File::open("/proc/thread-self/ns/net")
-                })
-                .unwrap()
+                skiff_test_support::netns::within_new(|| File::open("/proc/thread-self/ns/net"))
+                    .unwrap()
             });
             let descriptor = std::os::fd::AsRawFd::as_raw_fd(&hosts[1]);
             let other = format!("/proc/{}/fd/{descriptor}", std::process::id());

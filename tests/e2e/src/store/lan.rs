@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
+use skiff_test_support::netns::{self, ip};
 
 use super::{Member, Members};
 
@@ -17,28 +18,21 @@ pub struct Lan {
     prefix: String,
 }
 
-fn ip(args: &str) {
-    let done = Command::new("ip").args(args.split(' ')).output();
-    let done = done.expect("ip (package iproute2) does not start");
-    assert!(done.status.success(), "ip {args}: {}", String::from_utf8_lossy(&done.stderr));
-}
-
 impl Lan {
     /// Addresses are of 198.18.0.0/15, which RFC 2544 sets aside for tests of network devices.
     pub fn new(count: usize) -> Self {
         let tag = format!("{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let switch = format!("skiff-lan-{tag}");
-        ip(&format!("netns add {switch}"));
+        netns::add(&switch);
         let mut lan = Self { switch, hosts: Vec::new(), prefix: "198.19.77".into() };
         ip(&format!("-n {} link add br0 type bridge", lan.switch));
         ip(&format!("-n {} link set br0 up", lan.switch));
         for at in 0..count {
             let host = format!("skiff-lan-{tag}-{at}");
-            ip(&format!("netns add {host}"));
+            netns::add(&host);
             lan.hosts.push(host.clone());
             ip(&format!("-n {host} link add eth0 type veth peer name p{at} netns {}", lan.switch));
             ip(&format!("-n {host} addr add {}/24 dev eth0", lan.address(at)));
-            ip(&format!("-n {host} link set lo up"));
             ip(&format!("-n {host} link set eth0 up"));
             ip(&format!("-n {} link set p{at} master br0 up", lan.switch));
         }
@@ -168,8 +162,7 @@ impl Lan {
 impl Drop for Lan {
     fn drop(&mut self) {
         for namespace in self.hosts.iter().chain([&self.switch]) {
-            let _ =
-                Command::new("ip").args(["netns", "del", namespace]).stderr(Stdio::null()).status();
+            netns::delete(namespace);
         }
     }
 }

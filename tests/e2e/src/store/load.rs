@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, EventType, GetOptions, WatchOptions};
+use skiff_test_support::netns;
 
 use super::Member;
 
@@ -87,7 +88,7 @@ impl Load {
             let (name, namespace) = (member.name.clone(), member.namespace.clone());
             std::thread::spawn(move || {
                 if let Some(namespace) = namespace {
-                    enter(&namespace);
+                    netns::enter(&namespace);
                 }
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 runtime.expect("a runtime").block_on(clients(seen, name, url))
@@ -145,12 +146,6 @@ impl Load {
             acks,
         }
     }
-}
-
-/// Sockets that this thread opens from now on are of the namespace.
-fn enter(namespace: &str) {
-    let file = std::fs::File::open(format!("/run/netns/{namespace}")).expect("the namespace");
-    nix::sched::setns(file, nix::sched::CloneFlags::CLONE_NEWNET).expect("enter the namespace");
 }
 
 async fn clients(seen: Arc<Seen>, name: String, url: String) -> Events {

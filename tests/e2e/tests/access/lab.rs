@@ -15,6 +15,7 @@ use skiff_kit::pki::{Ca, Identity, Request};
 use skiff_kit::tls::unverified;
 use skiff_proto::grpc::join::NodeRequest;
 use skiff_proto::grpc::join::join_client::JoinClient;
+use skiff_test_support::netns;
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -89,15 +90,9 @@ impl Lab {
 
     /// Runs a future whose connections come from this host.
     pub fn on_host<T: Send>(&self, host: usize, run: impl AsyncFnOnce() -> T + Send) -> T {
-        let namespace = File::open(format!("/run/netns/{}", self.hosts[host].name));
-        let namespace = namespace.expect("a network namespace");
-        std::thread::scope(|scope| {
-            let thread = scope.spawn(|| {
-                nix::sched::setns(&namespace, nix::sched::CloneFlags::CLONE_NEWNET).expect("setns");
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                runtime.expect("a runtime").block_on(run())
-            });
-            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        netns::within(&self.hosts[host].name, || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.expect("a runtime").block_on(run())
         })
     }
 

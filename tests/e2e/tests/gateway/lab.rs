@@ -1,8 +1,5 @@
 //! A cluster with an address pool, four pods that run `examples/echo.rs`, and certificates.
 
-use std::fs::File;
-
-use nix::sched::{CloneFlags, setns};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use serde_json::{Value, json};
 use skiff_e2e::TIMEOUT;
@@ -10,6 +7,7 @@ use skiff_e2e::cluster::Cluster;
 use skiff_e2e::images::WEB_1;
 use skiff_e2e::machines::Machines;
 use skiff_kit::pki::Identity;
+use skiff_test_support::netns;
 
 use super::api::Api;
 
@@ -67,14 +65,12 @@ impl Lab {
 
     /// Runs `test` in the network namespace of the second host.
     pub fn on_client<T: Send>(&self, test: impl AsyncFnOnce(Api) -> T + Send) -> T {
-        let namespace = File::open(format!("/run/netns/{}", self.0.lan.hosts[1]));
         let (kubeconfig, node) = (self.cluster().path("kubeconfig"), self.0.lan.address(0));
         let run = move || {
-            setns(namespace.expect("the namespace"), CloneFlags::CLONE_NEWNET).expect("setns");
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async { test(Api::new(&kubeconfig, &node)).await })
         };
-        std::thread::scope(|scope| scope.spawn(run).join()).expect("the test passes")
+        netns::within(&self.0.lan.hosts[1], run)
     }
 }
 

@@ -3,8 +3,7 @@
 use std::process::Command;
 
 use skiff_e2e::cluster::{binary, root};
-
-use super::rerun;
+use skiff_test_support::rerun;
 
 #[test]
 #[ignore = "needs the test machine: run ./dev test --all"]

@@ -5,6 +5,3 @@ mod local_cluster;
 mod package;
 mod requirements;
 mod restricted;
-
-#[path = "../../../../lib/kit/tests/support/rerun.rs"]
-mod rerun;

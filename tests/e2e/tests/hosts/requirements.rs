@@ -6,8 +6,7 @@ use std::process::{Command, Output};
 
 use skiff_e2e::cluster::{Cluster, binary, root};
 use skiff_e2e::{TIMEOUT, eventually};
-
-use super::rerun;
+use skiff_test_support::rerun;
 
 const NODE: &[&str] = &["node", "node-1"];
 const READY: &str = r#"{.status.conditions[?(@.type=="Ready")].status}"#;

@@ -5,8 +5,7 @@ use std::process::Command;
 
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::{TIMEOUT, eventually};
-
-use super::rerun;
+use skiff_test_support::rerun;
 
 const POSTGRES: &str = "/usr/lib/postgresql/17/bin/postgres";
 const READY: &str = r#"{.status.conditions[?(@.type=="Ready")].status}"#;

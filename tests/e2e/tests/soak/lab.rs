@@ -1,15 +1,14 @@
 //! The cluster, and the objects to which it returns after each batch.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nix::sched::{CloneFlags, setns};
 use serde_json::{Value, json};
 use skiff_e2e::cluster::folder;
 use skiff_e2e::eventually;
 use skiff_e2e::host::Host;
 use skiff_e2e::store::lan::Lan;
+use skiff_test_support::netns;
 
 use super::DEADLINE;
 use super::api::{Api, ask_ingress};
@@ -63,7 +62,7 @@ impl Lab {
     pub fn start(spare_servers: usize) -> Self {
         let lan = Lan::new(FIRST_SPARE_SERVER + spare_servers);
         lan.add_gateway();
-        enter(&lan.hosts[CLIENT]);
+        netns::enter(&lan.hosts[CLIENT]);
         let dir = folder();
         let clock = Arc::new(Clock::new(dir.path()));
         let host = |position| Arc::new(Host::on(&lan, position));
@@ -245,10 +244,4 @@ pub fn join_flags(server: &Node, role: Role) -> [String; 2] {
     let role = if role == Role::Agent { "--role=agent" } else { "--role=server" };
     let token = eventually("a token", DEADLINE, || skiff(server, &["token", "create", role]));
     [format!("--server=https://{}:6443", server.address), format!("--token={}", token.trim())]
-}
-
-/// Moves the calling thread to a network namespace.
-pub fn enter(name: &str) {
-    let namespace = File::open(format!("/run/netns/{name}")).expect("a network namespace");
-    setns(namespace, CloneFlags::CLONE_NEWNET).expect("enters the namespace");
 }

@@ -6,10 +6,11 @@ use nix::libc::linger;
 use nix::sys::socket::{setsockopt, sockopt};
 use skiff_e2e::eventually;
 use skiff_e2e::host::Host;
+use skiff_test_support::netns;
 
 use crate::soak::DEADLINE;
 use crate::soak::api::{self, Stream, ask_ingress};
-use crate::soak::lab::{self, Lab, TARGET};
+use crate::soak::lab::{Lab, TARGET};
 use crate::soak::node::output;
 use crate::soak::objects::{NAMESPACES, PODS};
 
@@ -80,7 +81,7 @@ pub fn vanish(lab: &Lab) {
     move_host(&lab.laptop, LAPTOP_ADDRESSES.start + offset as u8);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            lab::enter(&lab.laptop.name);
+            netns::enter(&lab.laptop.name);
             let mut streams = open_sessions(lab);
             streams.push(open_watch(lab));
             let mut browser = api::dial(lab.agent.address, 80).expect("connects to the ingress");

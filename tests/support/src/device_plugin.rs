@@ -1,5 +1,5 @@
 //! A small device plugin for tests. Each of its devices is the host's `/dev/zero`, and it prefers
-//! the devices with the highest IDs. The end-to-end tests use it too.
+//! the devices with the highest IDs.
 
 use std::path::Path;
 use std::pin::Pin;

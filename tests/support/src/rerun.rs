@@ -1,5 +1,5 @@
 //! Runs the current test again in a child process, for tests that need a different environment,
-//! namespace or kernel. The test programs of other crates include this file by its path.
+//! namespace or kernel.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -25,7 +25,6 @@ pub fn command(wrapper: &[&str]) -> Command {
 
 /// A command that runs only the current test on Debian 13. `arguments` are options of
 /// `tests/machine/run.sh`, and then perhaps a wrapper that runs in the machine.
-#[allow(dead_code, reason = "not every test program needs the machine")]
 pub fn in_machine(arguments: &[&str]) -> Command {
     let script = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
