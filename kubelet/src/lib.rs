@@ -29,6 +29,8 @@ pub mod setup;
 mod shutdown;
 pub mod static_pod;
 pub mod stats;
+#[cfg(feature = "testing")]
+pub mod testing;
 pub mod volume;
 pub mod worker;
 

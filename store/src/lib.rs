@@ -41,6 +41,8 @@ mod slack;
 pub mod snapshot;
 mod stall;
 mod store;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod vital;
 pub mod wal;
 mod witness_certificate;

@@ -1,9 +1,6 @@
 //! A kubelet among honest fakes: the exported API server in memory; a runtime whose sandboxes
 //! and containers have real phases; a network that hands out addresses.
 
-mod image_store;
-pub mod runtime;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +8,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_client::{Api, DeleteOptions, Target};
+use skiff_kubelet::testing::runtime::{FakeNetwork, FakeRuntime};
 use skiff_kubelet::{Config, NodeServer};
 use skiff_proto::resource::{CONFIG_MAPS, EVENTS, PODS};
 use skiff_test_support::{rerun, wait};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-use self::runtime::{FakeNetwork, FakeRuntime};
 
 const PATIENCE: Duration = Duration::from_secs(50);
 

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::network::{At, GOOD, Network};
+use skiff_store::testing::random::{Digest, Random};
 use tokio::runtime::Runtime;
 
-use super::bugs::Bug;
 use super::faults::{Fault, MENDED, Mend, Weather};
 use super::history::{Audit, History, Watched};
 use super::host::{Host, Step, new_runtime};
 use super::members::Stage;
-use super::network::{At, GOOD, Network};
-use super::random::{Digest, Random};
 use super::traffic::{Client, Endpoint, Endpoints};
 use super::watcher::{Watcher, audit};
 
@@ -287,7 +287,7 @@ impl Cluster {
             }
             Mend::Links => {
                 for link in self.network.wire().links.iter_mut().flatten() {
-                    *link = super::network::Link { blocked: link.blocked, ..GOOD };
+                    *link = skiff_store::testing::network::Link { blocked: link.blocked, ..GOOD };
                 }
             }
             Mend::Speed(at) => self.hosts[at].speed.lock().expect("one thread").0 = MENDED,
@@ -340,7 +340,7 @@ impl Cluster {
             }
             Fault::Unreliable { link, ms } => {
                 for each in self.network.wire().links.iter_mut().flatten() {
-                    *each = super::network::Link { blocked: each.blocked, ..link };
+                    *each = skiff_store::testing::network::Link { blocked: each.blocked, ..link };
                 }
                 self.mend_after(ms, Mend::Links);
             }

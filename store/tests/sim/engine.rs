@@ -11,10 +11,10 @@ use skiff_store::kv::LeaseId;
 use skiff_store::mvcc::record::Record;
 use skiff_store::mvcc::revision::Rev;
 use skiff_store::mvcc::{Digest, WriteBatch};
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::disk::SimDisk;
+use skiff_store::testing::random::Random;
 
-use super::bugs::Bug;
-use super::disk::SimDisk;
-use super::random::Random;
 use super::seeds::number;
 
 fn folder() -> PathBuf {

@@ -1,8 +1,9 @@
 //! What goes wrong, and when.
 
+use skiff_store::testing::network::{At, GOOD, Link};
+use skiff_store::testing::random::Random;
+
 use super::host::{FAST, Speed};
-use super::network::{At, GOOD, Link};
-use super::random::Random;
 
 #[derive(Debug, Clone)]
 pub enum Fault {

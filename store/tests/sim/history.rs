@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use skiff_store::kv::*;
-
-use super::network::At;
+use skiff_store::testing::network::At;
 
 #[derive(Debug, Clone)]
 pub enum Asked {

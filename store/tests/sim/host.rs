@@ -5,15 +5,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skiff_store::background::Background;
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::disk::SimDisk;
+use skiff_store::testing::network::{At, Door, Network, url};
+use skiff_store::testing::random::Random;
 use skiff_store::{Config, InitialMember, Ports, Store};
 use tokio::runtime::Runtime;
 
-use super::bugs::Bug;
-use super::disk::SimDisk;
 use super::engine::EngineFolder;
 use super::members::Stage;
-use super::network::{At, Door, Network, url};
-use super::random::Random;
 
 /// How long this member's work takes.
 #[derive(Debug, Clone, Copy)]

@@ -8,11 +8,11 @@
 
 use futures_util::FutureExt;
 use skiff_store::InitialState;
+use skiff_store::testing::network::{At, url};
 
 use super::cluster::Cluster;
 use super::faults::Mend;
 use super::host::initial_cluster;
-use super::network::{At, url};
 
 /// What a host is to the cluster, as far as it has been seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

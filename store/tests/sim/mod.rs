@@ -13,10 +13,8 @@
 //! `SKIFF_SIM_SEEDS=10000` makes `seeds::sweep` run so many seeds, from `SKIFF_SIM_FIRST` on.
 //! `SKIFF_SIM_SEED=n` makes `seeds::one_seed` replay one and tells its story.
 
-mod bugs;
 mod checker;
 mod cluster;
-mod disk;
 mod engine;
 mod entropy;
 mod faults;
@@ -24,8 +22,6 @@ mod history;
 mod host;
 mod members;
 mod model;
-mod network;
-mod random;
 mod recovery;
 mod run;
 mod scenarios;

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use skiff_store::kv::*;
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::network::At;
 use skiff_store::{Agreement, MemberReport, Problem, Status};
 
-use super::bugs::Bug;
 use super::cluster::Cluster;
 use super::engine::forget_the_newest;
 use super::faults::Fault;
 use super::history::Told;
 use super::host::Speed;
 use super::members::Stage;
-use super::network::At;
 use super::run::wait;
 use super::scenarios::{cluster, must_write, read, sound, until_led, with_witness, write};
 

@@ -1,14 +1,14 @@
 //! One seed: a storm over a cluster with clients, then calm, then the reckoning.
 
 use skiff_store::kv::*;
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::network::At;
+use skiff_store::testing::random::{Digest, Random};
 
-use super::bugs::Bug;
 use super::checker;
 use super::cluster::Cluster;
 use super::faults::Weather;
 use super::history::{Asked, Told};
-use super::network::At;
-use super::random::{Digest, Random};
 use super::traffic::{Client, put};
 
 /// How long the cluster may take to be whole again when nothing is wrong any more.

@@ -1,13 +1,13 @@
 //! Drills: what other stores have got wrong, each played on purpose.
 
 use skiff_store::kv::*;
+use skiff_store::testing::network::At;
 use skiff_store::wal::disk::Disk as _;
 
 use super::cluster::Cluster;
 use super::faults::Fault;
 use super::history::{Asked, Told};
 use super::members::Stage;
-use super::network::At;
 use super::run::{ask, finish, wait};
 use super::traffic::{delete, put};
 

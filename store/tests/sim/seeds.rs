@@ -7,7 +7,8 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::bugs::Bug;
+use skiff_store::testing::bugs::Bug;
+
 use super::run;
 
 /// The default tests cover the seeds before this one.

@@ -1,11 +1,11 @@
 //! Members with the default timeouts, on disks and networks that are slow but work.
 
 use skiff_store::Config;
+use skiff_store::testing::network::{GOOD, Link};
 
 use super::cluster::Cluster;
 use super::faults::Fault;
 use super::host::Speed;
-use super::network::{GOOD, Link};
 use super::scenarios::{cluster, sound, write};
 
 const RECOVERY_MS: u64 = 45_000;

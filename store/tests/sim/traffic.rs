@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use skiff_store::Store;
 use skiff_store::kv::*;
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::network::At;
+use skiff_store::testing::random::Random;
 
-use super::bugs::Bug;
 use super::history::{Asked, History, Operation, Told};
-use super::network::At;
-use super::random::Random;
 
 /// A member as clients reach it.
 #[derive(Clone)]

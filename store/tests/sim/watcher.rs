@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use skiff_store::kv::*;
+use skiff_store::testing::bugs::Bug;
+use skiff_store::testing::network::At;
+use skiff_store::testing::random::Random;
 
-use super::bugs::Bug;
 use super::history::{Audit, History, Watched};
-use super::network::At;
-use super::random::Random;
 use super::traffic::{Endpoint, Endpoints};
 
 pub struct Watcher {

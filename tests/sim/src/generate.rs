@@ -1,6 +1,7 @@
 //! Random plans from seeds, and the systematic plans.
 
-use crate::fakes::random::Random;
+use skiff_store::testing::random::Random;
+
 use crate::plan::{
     App, Cascade, Component, Fault, Host, Operation, Plan, ProviderEffect, Spec, Step, WatchEnd,
     WriteEffect,

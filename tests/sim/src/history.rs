@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::Value;
 use skiff_client::{List, ListOptions, Target, WatchEvent};
 use skiff_store::kv::{Event, EventType, Revision};
+use skiff_store::testing::random::Digest;
 
-use crate::fakes::random::Digest;
 use crate::plan::{Component, Fault, Host};
 
 /// Objects by their key below `/registry/`, such as `deployments.apps/a/web`.

@@ -6,7 +6,6 @@
 
 mod check;
 mod cluster;
-mod fakes;
 mod generate;
 mod history;
 mod manifests;

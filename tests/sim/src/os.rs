@@ -12,9 +12,8 @@ use std::sync::{Arc, Barrier};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use skiff_store::testing::random::Random;
 use tokio::runtime::{Builder, Handle, Runtime};
-
-use crate::fakes::random::Random;
 
 /// Midnight, so that the time of day in logs is the time since the start.
 const WALL_START_MS: i64 = 1_798_761_600_000;

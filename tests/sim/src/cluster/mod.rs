@@ -16,15 +16,15 @@ use futures_util::FutureExt;
 use skiff_apiserver::authn::User;
 use skiff_client::Api;
 use skiff_cluster::restore;
+use skiff_kubelet::testing::runtime::{FakeNetwork, FakeRuntime};
 use skiff_store::Store;
+use skiff_store::testing::disk::SimDisk;
+use skiff_store::testing::network::Network;
+use skiff_store::testing::random::Random;
 use tokio::task::JoinHandle;
 
 use self::client::{Client, Route};
 use self::shared::shared;
-use crate::fakes::disk::SimDisk;
-use crate::fakes::network::Network;
-use crate::fakes::random::Random;
-use crate::fakes::runtime::{FakeNetwork, FakeRuntime};
 use crate::os::{self, Process, now_ms};
 use crate::plan::{Component, Fault, Host, Plan};
 

@@ -7,10 +7,10 @@ use futures_util::future::BoxFuture;
 use serde_json::json;
 use skiff_controllers::Provider;
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodNetwork, PodRef};
+use skiff_kubelet::testing::runtime::{FakeNetwork, FakeRuntime};
 use skiff_proto::model::Node;
 
 use super::shared::{has_bug, random_below, shared};
-use crate::fakes::runtime::{FakeNetwork, FakeRuntime};
 use crate::history::GroupMachine;
 use crate::os::{now_ms, sleep_ms};
 use crate::plan::{Bug, Fault, ProviderEffect};

@@ -7,12 +7,12 @@ use futures_util::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use skiff_apiserver::Core;
 use skiff_kubelet::ports::{Phase, Runtime};
+use skiff_kubelet::testing::runtime::FakeRuntime;
 use skiff_store::Store;
 use skiff_store::kv::Event;
+use skiff_store::testing::random::Random;
 use tokio::runtime::Handle;
 
-use crate::fakes::random::Random;
-use crate::fakes::runtime::FakeRuntime;
 use crate::history::{Author, History};
 use crate::os::now_ms;
 use crate::plan::{Bug, Component, Fault, Host, WatchEnd, WriteEffect};

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use skiff_kubelet::ports::image_store::{
-    Archive, DiskSpace, Export, ImageStore, LastKnownImage, StoredImage,
-};
-use skiff_kubelet::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
 
 use super::runtime::FakeRuntime;
+use crate::ports::image_store::{
+    Archive, DiskSpace, Export, ImageStore, LastKnownImage, StoredImage,
+};
+use crate::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
 
 #[async_trait]
 impl ImageStore for FakeRuntime {

@@ -9,9 +9,10 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use skiff_kubelet::ports::image_store::StoredImage;
-use skiff_kubelet::ports::*;
 use tokio::sync::mpsc;
+
+use crate::ports::image_store::StoredImage;
+use crate::ports::*;
 
 #[derive(Default)]
 struct State {

@@ -13,11 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
-use skiff_store::wal::disk::{Disk, DiskFile, Lock};
-use skiff_store::wal::frame::{self, Parsed};
-
 use super::bugs::Bug;
 use super::random::{Digest, Random};
+use crate::wal::disk::{Disk, DiskFile, Lock};
+use crate::wal::frame::{self, Parsed};
 
 const SECTOR: usize = 512;
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use skiff_store::raft::network::envelope::{Envelope, decode_answer};
-use skiff_store::raft::network::messages;
-use skiff_store::raft::types::Vote;
-use skiff_store::snapshot::SnapshotFile;
-use skiff_store::{CallError, Method, Receiver, Target, Transport};
 use tokio::sync::oneshot;
 
 use super::random::{Digest, Random};
+use crate::raft::network::envelope::{Envelope, decode_answer};
+use crate::raft::network::messages;
+use crate::raft::types::Vote;
+use crate::snapshot::SnapshotFile;
+use crate::{CallError, Method, Receiver, Target, Transport};
 
 /// Index of a member.
 pub type At = usize;
