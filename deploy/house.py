@@ -257,6 +257,22 @@ def raw_sockets(sources: list[pathlib.Path]) -> Iterator[str]:
                     yield f"{name}:{number}: a TCP connection needs keepalive: {remedy}"
 
 
+def prose(sources: list[pathlib.Path]) -> Iterator[str]:
+    """A decision that depends on the wording of a message breaks when the wording changes."""
+    subject = r"\b(?:message|error|why|cause|fault|fix|to_string\(\))(?:\(\))?"
+    comparison = r'(?:\.(?:contains|starts_with|ends_with)\(&?(?:format!\()?| [=!]= )"[^"]*\w \w'
+    for path in sources:
+        parts = in_crate(path)
+        is_product = parts[1] == "src" and parts[0] not in {"e2e", "sim", "support"} and path.stem not in {"tests", "fuzz"}
+        is_table = path.stem == "phrases" or "phrases" in parts
+        if not is_product or is_table or "tests" in parts or "testing" in parts or is_test_module(path):
+            continue
+        for number, line in code(path):
+            if re.search(subject + comparison, line):
+                where = f"{path.relative_to(ROOT)}:{number}"
+                yield f"{where}: decides on the text of a message: use a typed value, or name the phrase and its program"
+
+
 def verbs() -> str:
     """A pattern for what follows the program's name in a command: a subcommand, a flag or a placeholder."""
     names = []
@@ -390,7 +406,7 @@ def main():
     faults |= {*library_dependencies(packages)}
     faults |= {*printed_commands(sources)}
     faults |= {*client_dependencies(), *client_sources(sources), *recursive_deletes(sources)}
-    faults |= {*raw_sockets(sources)}
+    faults |= {*raw_sockets(sources), *prose(sources)}
     faults |= {*linked_tests("SECURITY.md"), *shared_resources()}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)

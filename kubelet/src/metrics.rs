@@ -4,13 +4,14 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicIsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Instant, SystemTime};
 
 use parking_lot::Mutex;
 use skiff_kit::metrics::{Counter, CounterVec, HistogramVec, Page, process};
 use skiff_kit::tls::Live;
-use skiff_proto::model::{ContainerStatus, Pod, PodStatus};
+use skiff_proto::model::{ContainerStatus, Pod, PodStatus, is_terminal_phase};
 
 use crate::host::cgroup::CGROUP_OPERATIONS;
 use crate::ports::{InventoryEntry, Phase};
@@ -126,7 +127,7 @@ impl PodMetrics {
         count("init_container", |status| &status.init_container_statuses);
         count("ephemeral_container", |status| &status.ephemeral_container_statuses);
         match status.phase.as_str() {
-            "Succeeded" | "Failed" => self.set_volumes([0, 0]),
+            phase if is_terminal_phase(phase) => self.set_volumes([0, 0]),
             _ => self.set_volumes([pod.spec.volumes.len() as isize, mounted as isize]),
         }
     }

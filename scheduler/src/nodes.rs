@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skiff_proto::model::{Node, Taint};
+use skiff_proto::node::conditions::DNS_UNAVAILABLE;
 use skiff_proto::storage::VolumeSpace;
 use skiff_proto::{Labels, Object};
 
@@ -49,7 +50,7 @@ impl NodeInfo {
             labels: node.metadata.labels.clone(),
             taints: node.spec.taints.clone(),
             unschedulable: node.spec.unschedulable,
-            lacks_dns: conditions.any(|c| c.type_ == "DNSUnavailable" && c.status == "True"),
+            lacks_dns: conditions.any(|c| c.type_ == DNS_UNAVAILABLE && c.status == "True"),
             allocatable: Resources::from_list(allocatable),
             allowed_pods: allocatable.get("pods").map_or(0, |q| q.value()),
             volume_space: VolumeSpace::read(&node.metadata.annotations),

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use clap::Args;
 use serde_json::Value;
 use skiff_client::ResourceInfo;
+pub use skiff_inspect::fields::name;
 use skiff_kinds::json_path;
 use skiff_kit::text::Format as TextFormat;
 
@@ -267,10 +268,6 @@ pub fn json(value: &Value) -> anyhow::Result<String> {
 
 pub fn yaml(value: &Value) -> String {
     goyaml::text(value)
-}
-
-pub fn name(object: &Value) -> &str {
-    text(object, &["metadata", "name"])
 }
 
 /// One object, or a List of them.

@@ -8,6 +8,7 @@ use rand::Rng;
 use serde_json::{Value, json};
 use skiff_kinds::FieldError;
 use skiff_kit::cidr::Cidr;
+use skiff_proto::value::number;
 
 use super::{Allocation, Allocator, Refusal, Taken, ip_families};
 use crate::config::Config;
@@ -115,14 +116,14 @@ impl Addresses {
         };
         // Those that are given come first, so that a free choice cannot take one of them.
         for (n, port) in ports.iter().enumerate() {
-            let given = number(port, "nodePort");
+            let given = number(&port["nodePort"]);
             if given != 0 {
                 let field = format!("spec.ports[{n}].nodePort");
                 self.request_port(&field, given, held, allocation)?;
             }
         }
         for n in 0..ports.len() {
-            if !chooses || number(&ports[n], "nodePort") != 0 {
+            if !chooses || number(&ports[n]["nodePort"]) != 0 {
                 continue;
             }
             if let Some(shared) = node_port_of_twin(ports, &ports[n]) {
@@ -148,7 +149,7 @@ impl Addresses {
         if type_of(service) != "LoadBalancer" || policy != Some("Local") {
             return Ok(());
         }
-        let given = number(&service["spec"], HEALTH_CHECK);
+        let given = number(&service["spec"][HEALTH_CHECK]);
         if given != 0 {
             return self.request_port(&format!("spec.{HEALTH_CHECK}"), given, held, allocation);
         }
@@ -238,7 +239,7 @@ fn outside(ip: &str, ranges: &[Cidr]) -> String {
 fn node_port_of_twin(ports: &[Value], port: &Value) -> Option<i64> {
     let node_ports_with_same = |field: &'static str| {
         let same = ports.iter().filter(move |other| other[field] == port[field]);
-        same.map(|other| number(other, "nodePort")).filter(|node_port| *node_port != 0)
+        same.map(|other| number(&other["nodePort"])).filter(|node_port| *node_port != 0)
     };
     node_ports_with_same("port")
         .find(|twin| node_ports_with_same("protocol").all(|used| used != *twin))
@@ -277,8 +278,8 @@ impl Allocator for Addresses {
     fn held(&self, service: &Value) -> Vec<Bytes> {
         let ips = cluster_ips(service).into_iter().filter(|ip| !matches!(&**ip, "" | "None"));
         let ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
-        let ports = ports.map(|port| number(port, "nodePort"));
-        let ports = ports.chain([number(&service["spec"], HEALTH_CHECK)]).filter(|port| *port != 0);
+        let ports = ports.map(|port| number(&port["nodePort"]));
+        let ports = ports.chain([number(&service["spec"][HEALTH_CHECK])]).filter(|port| *port != 0);
         let ports = ports.map(|port| key::item(PORTS, &port.to_string()));
         let mut keys: Vec<Bytes> =
             ips.map(|ip| key::item(IPS, &canonical(&ip))).chain(ports).collect();
@@ -313,10 +314,6 @@ fn cluster_ips(service: &Value) -> Vec<String> {
     ips
 }
 
-fn number(port: &Value, key: &str) -> i64 {
-    port.get(key).and_then(Value::as_i64).unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -342,7 +339,7 @@ mod tests {
                       {"port": 53, "protocol": "TCP", "nodePort": 30053}, {"port": 80}]}});
         let allocation =
             addresses().allocate(&mut service, None, &Taken::new()).expect("allocates");
-        let free = number(&service["spec"]["ports"][2], "nodePort");
+        let free = number(&service["spec"]["ports"][2]["nodePort"]);
         assert!((30000..=32767).contains(&free));
         assert_eq!(
             keys(&allocation),
@@ -432,7 +429,7 @@ mod tests {
             "externalTrafficPolicy": "Local", "ports": [{"port": 80, "nodePort": 30080}]}});
         let addresses = addresses();
         addresses.allocate(&mut service, None, &Taken::new()).expect("allocates");
-        let port = number(&service["spec"], HEALTH_CHECK);
+        let port = number(&service["spec"][HEALTH_CHECK]);
         assert!((30000..=32767).contains(&port) && port != 30080, "{port}");
         assert!(addresses.held(&service).contains(&key::item(PORTS, &port.to_string())));
         let again = addresses.allocate(&mut service.clone(), Some(&service), &Taken::new());

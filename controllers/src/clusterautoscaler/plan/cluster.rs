@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use skiff_proto::allocation::held_spec;
 use skiff_proto::model::{ConfigMap, DaemonSet, Node, PersistentVolume, Pod, PodDisruptionBudget};
+use skiff_proto::node::conditions::DNS_UNAVAILABLE;
 use skiff_proto::quota::{Amounts, add, peak};
 use skiff_proto::storage::Reach;
 use skiff_proto::trial::Trial;
@@ -226,7 +227,7 @@ impl NodeView {
         let is_ready = view.node.is_ready()
             && !has_failed
             && !view.has_condition("NetworkUnavailable", "True")
-            && !view.has_condition("DNSUnavailable", "True")
+            && !view.has_condition(DNS_UNAVAILABLE, "True")
             && !taints.any(|key| UNREADY_TAINTS.contains(&key) || is_startup_taint(key));
         view.state = if is_removed || object.is_terminating() {
             State::Gone

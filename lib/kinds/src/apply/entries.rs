@@ -9,6 +9,7 @@ use skiff_proto::Timestamp;
 use super::managers::{Entry, MAX_UPDATERS, Manager, Managers, Operation};
 use super::set::{FieldSet, MEMBER};
 use super::versions::Versions;
+pub use crate::validation::text;
 
 /// `metadata.managedFields`.
 #[derive(Debug, Default)]
@@ -56,10 +57,6 @@ impl Entries {
         self.0.sort_by(order);
         (!self.0.is_empty()).then_some(Value::Array(self.0))
     }
-}
-
-pub fn text<'e>(entry: &'e Value, key: &str) -> &'e str {
-    entry.get(key).and_then(Value::as_str).unwrap_or("")
 }
 
 fn is_of(entry: &Value, manager: &Manager) -> bool {
@@ -123,8 +120,9 @@ fn put_member(below: &mut Fields, member: bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn edited(fields: &Value, edit: fn(&mut Fields, &FieldSet), set: &Value) -> Value {
         let mut fields = fields.as_object().expect("an object").clone();

@@ -1,15 +1,14 @@
 //! The built-in components that cannot do their job, as the nodes' conditions report them.
 
 use serde_json::Value;
+use skiff_proto::node::conditions::{COMPONENT_FAILING, DNS_UNAVAILABLE, POLICY_UNAVAILABLE};
 use skiff_proto::resource::NODES;
 
 use super::{Cause, Facts, Finding};
 use crate::advice::Advice;
 use crate::fields::{condition, is_ready, items, text};
 
-/// The reason of every such condition, so that this also shows those of later versions.
-const REASON: &str = "ComponentFailing";
-pub const DNS: &str = "DNSUnavailable";
+pub const DNS: &str = DNS_UNAVAILABLE;
 pub const HOST: &str = "HostRequirementsNotMet";
 pub const INGRESS: &str = "IngressUnavailable";
 pub const PROXY: &str = "ServiceProxyUnavailable";
@@ -19,7 +18,9 @@ pub const SCHEDULER: &str = "SchedulerUnavailable";
 fn conditions(node: &Value) -> impl Iterator<Item = &Value> {
     let is_current = is_ready(node) || condition(node, "Ready", "False").is_some();
     let all = items(&node["status"]["conditions"]).iter();
-    all.filter(move |one| is_current && one["reason"] == REASON && one["status"] == "True")
+    all.filter(move |one| {
+        is_current && one["reason"] == COMPONENT_FAILING && one["status"] == "True"
+    })
 }
 
 fn finding(node: &Value, condition: &Value) -> Finding {
@@ -42,7 +43,7 @@ fn finding(node: &Value, condition: &Value) -> Finding {
 /// Without the ingress and NetworkPolicies, which have their own checks.
 pub fn failures(node: &Value) -> impl Iterator<Item = Finding> {
     conditions(node)
-        .filter(|one| one["type"] != INGRESS && one["type"] != "NetworkPolicyUnavailable")
+        .filter(|one| one["type"] != INGRESS && one["type"] != POLICY_UNAVAILABLE)
         .map(|one| finding(node, one))
 }
 

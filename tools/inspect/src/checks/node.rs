@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skiff_proto::model::{FIREWALL_COMMANDS, FIREWALL_WARNING, NETWORK_WARNING};
+use skiff_proto::node::conditions::POLICY_UNAVAILABLE;
 use skiff_proto::phrases::apiserver::is_node_unreachable;
 use skiff_proto::phrases::kubelet::NotReady;
 use skiff_proto::resource::NODES;
@@ -99,11 +100,7 @@ pub fn network_faults(facts: Facts<'_>, pods: &[&Value]) -> Vec<Finding> {
 fn network_problems(node: &Value) -> Vec<Finding> {
     let message = |kind| Some(text(condition(node, kind, "True")?, &["message"]));
     let network = [
-        (
-            message("NetworkPolicyUnavailable"),
-            Cause::PolicyUnenforced,
-            "cannot enforce NetworkPolicies",
-        ),
+        (message(POLICY_UNAVAILABLE), Cause::PolicyUnenforced, "cannot enforce NetworkPolicies"),
         (message("NetworkUnavailable"), Cause::NodeNetwork, "has no pod network"),
         (
             node["metadata"]["annotations"][FIREWALL_WARNING].as_str(),

@@ -118,7 +118,7 @@ pub fn date(time: &str) -> String {
 }
 
 pub fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
+    skiff_proto::value::items(value).iter()
 }
 
 /// Name, namespace, labels and annotations, which most pages begin with.

@@ -71,7 +71,7 @@ fn why_not_ready(pod: &Pod, events: &[Event]) -> Option<NotReady> {
             return Some(NotReady::new(one, many, waiting.reason.clone()));
         }
     }
-    if condition("Ready").is_some_and(|ready| ready.status == "True") {
+    if status.is_ready() {
         return None;
     }
     let unready = status.container_statuses.iter().find(|container| !container.ready);
