@@ -48,6 +48,8 @@ pub struct Cluster {
     pub host: Host,
     pub dir: tempfile::TempDir,
     server: Option<Child>,
+    /// The program of the server, from its next start on, and of the commands.
+    binary: PathBuf,
     /// Flags of the server, from its next start on.
     pub extra: Vec<String>,
     /// Default flags that the server does not get.
@@ -88,8 +90,23 @@ impl Cluster {
         extra: &[String],
         omitted: &'static [&'static str],
     ) -> Self {
+        Self::start_program(binary(), host, dir, extra, omitted)
+    }
+
+    /// With another program than the one under test, such as an earlier release.
+    pub fn start_binary(binary: &Path, host: Host) -> Self {
+        Self::start_program(binary.to_owned(), host, folder(), &[], &[])
+    }
+
+    fn start_program(
+        binary: PathBuf,
+        host: Host,
+        dir: tempfile::TempDir,
+        extra: &[String],
+        omitted: &'static [&'static str],
+    ) -> Self {
         let (extra, env) = (extra.to_vec(), Vec::new());
-        let mut cluster = Self { host, dir, server: None, extra, omitted, env, boot: None };
+        let mut cluster = Self { host, dir, server: None, binary, extra, omitted, env, boot: None };
         cluster.start_server();
         cluster.wait_ready();
         // Pods are rejected until the controllers have created the default service account.
@@ -152,7 +169,7 @@ impl Cluster {
             .append(true)
             .open(self.path("server.log"))
             .expect("a log file");
-        let binary = binary().display().to_string();
+        let binary = self.binary.display().to_string();
         let mut command = match &self.boot {
             None => self.host.command(&binary),
             // Another boot id, for this server and what it starts alone.
@@ -256,7 +273,7 @@ impl Cluster {
     }
 
     pub fn command(&self) -> Command {
-        let mut command = self.host.command(binary().to_str().expect("UTF-8"));
+        let mut command = self.host.command(self.binary.to_str().expect("UTF-8"));
         command.env("KUBECONFIG", self.path("kubeconfig"));
         command
     }

@@ -53,6 +53,7 @@ impl Machines {
             token: token.to_owned(),
             env: Vec::new(),
             extra: Vec::new(),
+            binary: binary(),
             process: None,
         }
     }
@@ -76,6 +77,8 @@ pub struct Agent {
     pub env: Vec<(String, String)>,
     /// Additional flags of `skiff agent`.
     pub extra: Vec<String>,
+    /// The agent's program, from its next start on.
+    pub binary: PathBuf,
     process: Option<Child>,
 }
 
@@ -102,7 +105,7 @@ impl Agent {
 
     pub fn start(&mut self) {
         let log = File::options().create(true).append(true).open(self.path("agent.log"));
-        let mut command = self.host.command(&binary().display().to_string());
+        let mut command = self.host.command(&self.binary.display().to_string());
         command.args(["agent", "--server", &self.server]).args(self.flags()).args(&self.extra);
         command.args(["--eviction-hard", crate::EVICTION_HARD]);
         if !self.token.is_empty() {
@@ -145,7 +148,7 @@ impl Agent {
         let socket = self.path("run").join("containerd/containerd.sock").display().to_string();
         let (data, run) = (self.path("data"), self.path("run"));
         for archive in images::build(&self.path("images")) {
-            let mut command = self.host.command(&binary().display().to_string());
+            let mut command = self.host.command(&self.binary.display().to_string());
             command.args(["image", "--containerd-address", &socket, "--data-dir"]).arg(&data);
             command.arg("--run-dir").arg(&run).arg("import").arg(archive);
             let done = command.output().expect("skiff starts");

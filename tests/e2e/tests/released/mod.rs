@@ -3,6 +3,7 @@
 
 mod clones;
 mod data;
+mod mixed_volumes;
 mod newer;
 mod nodes;
 mod protos;
