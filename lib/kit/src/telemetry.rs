@@ -28,10 +28,22 @@ pub fn init(default: &str) {
     let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
 }
 
-/// The filters to try, in order. `RUST_LOG` is often set for another program, so it only adds to the default.
+/// The filters to try, in order.
 fn candidates(skiff_log: Option<String>, rust_log: Option<String>, default: &str) -> Vec<String> {
-    let rust_log = rust_log.filter(|text| !text.is_empty()).map(|text| format!("{default},{text}"));
+    let rust_log = rust_log.map(|text| with_more_detail(default, &text));
     [skiff_log, rust_log, Some(default.to_owned())].into_iter().flatten().collect()
+}
+
+/// `default` and the directives of `rust_log` that select more lines. That variable is often set
+/// for another program, and must not hide skiff's warnings.
+fn with_more_detail(default: &str, rust_log: &str) -> String {
+    let default_level = default.parse::<Targets>().ok().and_then(|filter| filter.default_level());
+    let adds_lines = |directive: &&str| {
+        let level = directive.rsplit('=').next().and_then(|level| level.parse().ok());
+        !directive.is_empty() && Some(level.unwrap_or(LevelFilter::TRACE)) > default_level
+    };
+    let added = rust_log.split(',').map(str::trim).filter(adds_lines);
+    Vec::from_iter([default].into_iter().chain(added)).join(",")
 }
 
 /// A filter for spans has to look at every event of its level, so it is used only if `text` needs it.
@@ -103,7 +115,9 @@ mod tests {
         assert_eq!(with("other_program=trace").matches("started").count(), 2);
         assert_eq!(with("[{object=shop/web}]=debug").matches("detail").count(), 1);
         assert_eq!(with("debug").matches("detail").count(), 2);
-        assert_eq!(with("error"), "");
+        for quieter in ["", "off", "error", "skiff_kit=warn", "[pod]=error"] {
+            assert_eq!(with(quieter).matches("started").count(), 2, "{quieter}");
+        }
     }
 
     #[test]
