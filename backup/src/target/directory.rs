@@ -114,7 +114,10 @@ impl Write for Partial {
 
 impl Upload for Partial {
     fn commit(self: Box<Self>) -> io::Result<()> {
-        self.out.into_inner()?.commit(&self.dir.join(&self.name), Survives::PowerCut)
+        let pending = self.out.into_inner()?;
+        // The lock must last until the file has its name.
+        let _locked = pending.file().try_clone()?;
+        pending.commit(&self.dir.join(&self.name), Survives::PowerCut)
     }
 }
 

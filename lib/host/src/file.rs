@@ -61,11 +61,10 @@ impl Pending {
         if survives == Survives::PowerCut {
             file.sync_all()?;
         }
-        // Windows cannot rename an open file. Elsewhere, a lock on it must last until the rename.
-        let open = (!cfg!(windows)).then_some(file);
+        // Windows cannot rename an open file, and Linux cannot execute one that is open for writing.
+        drop(file);
         fs::rename(&name.path, path)?;
         name.is_renamed = true;
-        drop(open);
         if survives == Survives::PowerCut { sync_entry(path) } else { Ok(()) }
     }
 }

@@ -95,7 +95,7 @@ pub fn save<'a>(
         let file = out.into_inner().map_err(|error| fault("write")(error.into_error()))?;
         file.file().sync_all().map_err(fault("sync"))?;
         let status = Store::snapshot_status(&part).map_err(useless)?;
-        file.commit(path, Survives::PowerCut).map_err(fault("rename"))?;
+        file.commit(path, Survives::PowerCut).map_err(fault("finish"))?;
         Ok(Saved { status, may_be_stale: read == Read::Serializable })
     })
 }
