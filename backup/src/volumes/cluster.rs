@@ -209,7 +209,9 @@ impl Cluster {
         }
         let features = match self.exchange(node, Request::Features, FEATURES_TIMEOUT).await {
             Ok(json) => Features::from_json(&json).ok(),
-            Err(status) => Features::of_release(&status.message),
+            // A release rejects both requests with the same words.
+            Err(error) => Features::of_release(&error.message)
+                .or_else(|| Features::of_release(&status.message)),
         };
         features.is_some_and(|features| !features.has(verb))
     }

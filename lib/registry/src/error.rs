@@ -44,7 +44,9 @@ impl HttpError {
     /// True if there was no response. A server with a wrong certificate has responded.
     pub fn is_unreachable(&self) -> bool {
         match self {
-            HttpError::Send { fault, .. } => TlsFailure::find(fault).is_none(),
+            HttpError::Send { fault, .. } => {
+                matches!(TlsFailure::find(fault), None | Some(TlsFailure::Corrupt))
+            }
             HttpError::Stalled { .. } => true,
             _ => false,
         }

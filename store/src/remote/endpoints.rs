@@ -374,7 +374,7 @@ fn hint(reason: &str, flags: &Flags) -> String {
             "the datastore's certificate is not signed by {ca}, or is not valid for this host name ({reason})"
         ),
         Some(TlsFailure::ClientCertificate | TlsFailure::NoApplicationProtocol | TlsFailure::Alert) => refused(flags, reason),
-        Some(TlsFailure::NotTls) => format!("the endpoint does not use TLS: try http:// instead of https:// ({reason})"),
+        Some(TlsFailure::NotTls | TlsFailure::Corrupt) => format!("the endpoint does not use TLS: try http:// instead of https:// ({reason})"),
         None if reason.contains(super::error::NO_USER_NAME) => {
             "the datastore requires a user name and password: configure it for client certificate authentication".to_owned()
         }

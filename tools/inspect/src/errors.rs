@@ -64,7 +64,10 @@ impl fmt::Display for Lost {
         write!(f, "The connection to the server was refused or lost: {}", self.0)?;
         // One side does not trust the other.
         if TlsFailure::find(&self.0.message).is_some_and(|failure| {
-            !matches!(failure, TlsFailure::NotTls | TlsFailure::InvalidCertificate)
+            !matches!(
+                failure,
+                TlsFailure::NotTls | TlsFailure::Corrupt | TlsFailure::InvalidCertificate
+            )
         }) {
             f.write_str(
                 ". The kubeconfig may have expired, belong to another cluster, or predate \

@@ -5,6 +5,8 @@
 pub enum TlsFailure {
     /// The peer does not use TLS.
     NotTls,
+    /// The peer has sent a message that cannot be decoded.
+    Corrupt,
     /// No trusted CA has signed the peer's certificate.
     UnknownIssuer,
     /// A trusted CA has the name of the certificate's issuer, but another key.
@@ -22,7 +24,7 @@ pub enum TlsFailure {
 /// The first match counts.
 const PHRASES: [(&str, TlsFailure); 10] = [
     ("InvalidContentType", TlsFailure::NotTls),
-    ("corrupt message", TlsFailure::NotTls),
+    ("corrupt message", TlsFailure::Corrupt),
     ("UnknownIssuer", TlsFailure::UnknownIssuer),
     ("peer certificate: BadSignature", TlsFailure::BadSignature),
     ("peer certificate", TlsFailure::InvalidCertificate),
@@ -52,6 +54,7 @@ mod tests {
         let alert = Error::AlertReceived;
         for (error, expected) in [
             (InvalidMessage::InvalidContentType.into(), TlsFailure::NotTls),
+            (InvalidMessage::MessageTooLarge.into(), TlsFailure::Corrupt),
             (CertificateError::UnknownIssuer.into(), TlsFailure::UnknownIssuer),
             (CertificateError::BadSignature.into(), TlsFailure::BadSignature),
             (CertificateError::Expired.into(), TlsFailure::InvalidCertificate),
