@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use skiff_proto::model::{Container, Pod};
-use skiff_proto::phrases::kubelet::NODE_LOW;
+use skiff_proto::phrases::kubelet::is_node_pressure;
 
 use super::plan::{Kill, KillPod, is_sidecar};
 use super::source::is_static;
@@ -66,7 +66,7 @@ pub fn is_critical(pod: &Pod) -> bool {
 
 /// Whether the pod failed because of node pressure, and not because of its own limits.
 pub fn is_disruption(failure: &Waiting) -> bool {
-    failure.reason == EVICTED && failure.message.starts_with(NODE_LOW)
+    failure.reason == EVICTED && is_node_pressure(&failure.message)
 }
 
 /// Limits a user's number of seconds to what a clock can add without overflow.

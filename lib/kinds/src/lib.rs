@@ -25,6 +25,7 @@ pub mod manifest;
 pub mod measured;
 pub mod openapi;
 pub mod path;
+mod phrases;
 pub mod protobuf;
 pub mod reviews;
 pub mod rules;

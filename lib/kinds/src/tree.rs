@@ -8,6 +8,8 @@ use serde::de::{DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Vis
 use serde_json::{Map, Number, Value};
 use skiff_proto::Timestamp;
 
+use crate::phrases::Limit;
+
 /// What both readers of trees stop at, so that no tree is too deep to be walked or sent.
 const MAX_DEPTH: usize = 100;
 /// Values and events of one text: some 100 bytes of memory each.
@@ -217,18 +219,17 @@ where
             "yaml: unmarshal errors:\n  line {line}: key {key:?} already set in map"
         ));
     }
-    let mut documents = read.map_err(|error| match yaml_error(&error, text) {
+    let mut documents = read.map_err(|error| {
+        let error = yaml_error(&error, text);
         // Replaces serde-saphyr's text for its limits with that of go-yaml.
-        text if text.contains("RecordedAnchorEvents") => {
-            "yaml: document contains excessive aliasing".to_owned()
+        match Limit::find(&error) {
+            Some(Limit::Aliases) => "yaml: document contains excessive aliasing".to_owned(),
+            Some(Limit::Depth) => format!("yaml: exceeded max depth of {MAX_DEPTH}"),
+            Some(Limit::Nodes) => {
+                format!("yaml: the document has more than {max_nodes} keys and values")
+            }
+            None => error,
         }
-        text if text.contains("budget breached: Depth") => {
-            format!("yaml: exceeded max depth of {MAX_DEPTH}")
-        }
-        text if text.contains("budget breached: Nodes") => {
-            format!("yaml: the document has more than {max_nodes} keys and values")
-        }
-        text => text,
     })?;
     if documents.len() > 1 {
         return Err("yaml: found a second document where one was expected".to_owned());

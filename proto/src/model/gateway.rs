@@ -18,9 +18,6 @@ pub const CONTROLLER: &str = "skiff.dev/gateway";
 pub const CLASS: &str = "skiff";
 /// The label that names the Gateway for which an object was generated.
 pub const GATEWAY_NAME_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
-/// Part of the `Accepted` message of a route whose host an Ingress serves. The API has no reason
-/// for that case.
-pub const SHADOWED_MESSAGE: &str = "an Ingress serves the host";
 /// The node ports behind Gateways that have their own address. They are above the kernel's default
 /// range of ephemeral ports.
 pub const TARGET_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;

@@ -55,8 +55,6 @@ pub const AUTHORITY_KEY: &str = "skiff.io/authority";
 pub const INGRESS_PORTS: &str = "skiff.io/ingress-ports";
 /// The annotation in which a node reports that its host's firewall blocks pods.
 pub const FIREWALL_WARNING: &str = "skiff.dev/firewall-warning";
-/// Separates the commands that fix the firewall in that annotation. Released nodes write it, so do not change it.
-pub const FIREWALL_COMMANDS: &str = "Run on the node";
 /// The annotation in which a node reports the sysctls that its service proxy cannot set.
 pub const SYSCTL_WARNING: &str = "skiff.dev/sysctl-warning";
 /// The annotation in which a node reports a fault of its pod network that it cannot repair.

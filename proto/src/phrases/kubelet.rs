@@ -35,6 +35,11 @@ impl NotReady {
     }
 }
 
+/// `message` is that of an evicted pod. False if the pod has exceeded its own limits.
+pub fn is_node_pressure(message: &str) -> bool {
+    message.starts_with(NODE_LOW)
+}
+
 /// Whether a `Failed` Event is about the pull of this image.
 pub fn is_pull_failure(message: &str, image: &str) -> bool {
     message.starts_with("Failed to pull") && message.contains(image)

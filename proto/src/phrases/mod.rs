@@ -5,5 +5,6 @@
 
 pub mod apiserver;
 pub mod kubelet;
+pub mod released;
 pub mod scheduler;
 pub mod tonic;

@@ -10,7 +10,8 @@ use skiff_client::Api;
 use skiff_cni::backend::Backend;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::cidr::{Cidr, Ranges};
-use skiff_proto::model::{FIREWALL_COMMANDS, FIREWALL_WARNING};
+use skiff_proto::model::FIREWALL_WARNING;
+use skiff_proto::phrases::released::FIREWALL_COMMANDS;
 use tokio::time::sleep;
 
 use super::conf::BRIDGE;

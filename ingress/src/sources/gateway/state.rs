@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use skiff_kit::panics;
 use skiff_proto::model::gateway::{self as api, CONTROLLER, ParentKind, Reference};
+use skiff_proto::phrases::released::SHADOWED_ROUTE;
 use skiff_proto::{ObjectKey, resource};
 
 use super::attach::{listeners_for, shared_hosts};
@@ -393,8 +394,7 @@ fn conditions(
     let rejected = rejected.or_else(|| dropped.take_if(|_| translated.routes.is_empty()));
     let mut accepted = Condition::unless("Accepted", rejected.as_ref());
     if let Some(host) = shadowed.filter(|_| accepted.status) {
-        accepted.message =
-            format!("Accepted, but {} {} instead", api::SHADOWED_MESSAGE, of_key(host));
+        accepted.message = format!("Accepted, but {SHADOWED_ROUTE} {} instead", of_key(host));
     }
     if !translated.ignored.is_empty() {
         accepted.message += &format!("; ignored annotations: {}", translated.ignored.join(", "));

@@ -3,8 +3,7 @@
 /// The text with this escape undone in the quoted text that `refused` complains about; `None` if it
 /// complains about something else. The parser says where the quotes begin, so nothing else changes.
 pub fn without_escape(text: &str, refused: &str) -> Option<String> {
-    // serde-saphyr passes on its scanner's error only as text.
-    if !refused.contains("found unknown escape character") {
+    if !crate::phrases::is_unknown_escape(refused) {
         return None;
     }
     let number = |name: &str| -> Option<usize> {

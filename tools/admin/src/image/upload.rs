@@ -17,7 +17,8 @@ use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::{print, tell};
-use skiff_registry::archive::{STORED_BLOB_PREFIX, TarStream};
+use skiff_proto::phrases::released::is_missing_stored_blob;
+use skiff_registry::archive::TarStream;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
@@ -188,8 +189,8 @@ impl Upload<'_> {
         let saved_bytes = self.size_bytes - parts.iter().map(Part::size_bytes).sum::<u64>();
         self.total_bytes.fetch_sub(saved_bytes, Ordering::Relaxed);
         match self.send_parts(node, parts, sent.clone()).await {
-            // The node has deleted a layer in the meantime. Released nodes show that only by quoting the link.
-            Err(error) if saved_bytes > 0 && error.to_string().contains(STORED_BLOB_PREFIX) => {
+            // The node has deleted a layer in the meantime.
+            Err(error) if saved_bytes > 0 && is_missing_stored_blob(&error.to_string()) => {
                 self.total_bytes.fetch_add(saved_bytes, Ordering::Relaxed);
                 self.send_parts(node, vec![Part::File(0..self.size_bytes)], sent).await
             }

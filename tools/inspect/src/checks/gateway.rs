@@ -1,7 +1,8 @@
 //! Gateways and routes whose conditions report a problem, or whose backends have no endpoints.
 
 use serde_json::Value;
-use skiff_proto::model::gateway::{CONTROLLER, SHADOWED_MESSAGE, service_name};
+use skiff_proto::model::gateway::{CONTROLLER, service_name};
+use skiff_proto::phrases::released::is_shadowed_route;
 use skiff_proto::resource::{GATEWAY_CLASSES, GATEWAYS, SECRETS, SERVICES};
 
 use super::conditions::describe;
@@ -182,7 +183,7 @@ fn shadowed(route: &Value) -> Option<Finding> {
     let statuses = items(&route["status"]["parents"]).iter();
     let mut messages =
         statuses.flat_map(|status| items(&status["conditions"])).map(|one| text(one, &["message"]));
-    let message = messages.find(|message| message.contains(SHADOWED_MESSAGE))?;
+    let message = messages.find(|message| is_shadowed_route(message))?;
     let finding = Cause::Conflict.at(route, "has the same host as an Ingress").evidence([message]);
     Some(finding.fix("Remove the host from the Ingress, or delete the Ingress."))
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use skiff_proto::model::{FIREWALL_COMMANDS, FIREWALL_WARNING, NETWORK_WARNING};
+use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
 use skiff_proto::node::conditions::POLICY_UNAVAILABLE;
 use skiff_proto::phrases::apiserver::is_node_unreachable;
 use skiff_proto::phrases::kubelet::NotReady;
+use skiff_proto::phrases::released::has_firewall_commands;
 use skiff_proto::resource::NODES;
 
 use super::{Cause, Facts, Finding, component, expiry, ingress, local, path};
@@ -120,7 +121,7 @@ fn network_problems(node: &Value) -> Vec<Finding> {
         });
     let network = network.into_iter().filter_map(|(message, cause, summary)| {
         let finding = cause.at(node, summary).evidence(message);
-        Some(if message?.contains(FIREWALL_COMMANDS) {
+        Some(if has_firewall_commands(message?) {
             finding.fix("Run those commands, and add them to the firewall's saved rules.")
         } else {
             finding.advise(Advice::CheckHost)

@@ -14,7 +14,6 @@ use super::port::Change;
 use super::spec::NodeId;
 use super::state::Cluster;
 
-pub const BEING_CLONED: &str = "the cluster is being cloned: try again when that is done";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_MESSAGE_BYTES: u64 = 16 << 20;
 
@@ -101,6 +100,17 @@ impl NodeStatus {
 /// An error crosses the process boundary as its message.
 pub type Reply<T> = Result<T, String>;
 
+/// The supervisor accepts no change while the nodes are frozen. Released supervisors send this
+/// text, so do not change it.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster is being cloned: try again when that is done")]
+pub struct BeingCloned;
+
+/// Gives the error in a [`Reply`] its type back.
+fn parse_error(message: String) -> anyhow::Error {
+    if message == BeingCloned.to_string() { BeingCloned.into() } else { anyhow!(message) }
+}
+
 pub fn send(mut to: impl Write, message: &impl Serialize) -> io::Result<()> {
     to.write_all((serde_json::to_string(message)? + "\n").as_bytes())
 }
@@ -136,6 +146,6 @@ impl Cluster {
         stream.set_read_timeout(Some(TIMEOUT))?;
         let reply: io::Result<Reply<_>> = send(&stream, request).and_then(|()| receive(&stream));
         let reply = reply.context("the cluster's supervisor did not respond")?;
-        Ok((reply.map_err(|message| anyhow!(message))?, stream))
+        Ok((reply.map_err(parse_error)?, stream))
     }
 }

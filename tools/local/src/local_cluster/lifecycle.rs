@@ -15,7 +15,7 @@ use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_proto::resource;
 
 use super::args::Boot;
-use super::control::{self, BEING_CLONED, NodeStatus, Request};
+use super::control::{self, BeingCloned, NodeStatus, Request};
 use super::nodes::{self, PROGRESS_INTERVAL, Waiter};
 use super::requirements::{self, Problem};
 use super::spec::NodeId;
@@ -148,7 +148,7 @@ async fn end_pods(cluster: &Cluster, timeout: Duration) {
     };
     let (started, mut waiting) = loop {
         match cluster.request(&Request::Shutdown(timeout)) {
-            Err(error) if error.to_string() == BEING_CLONED => {
+            Err(error) if error.is::<BeingCloned>() => {
                 tokio::time::sleep(Duration::from_millis(200)).await
             }
             Err(error) => {

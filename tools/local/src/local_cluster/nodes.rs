@@ -101,7 +101,7 @@ fn machine(cluster: &Cluster, node: NodeId) -> anyhow::Result<MachineStatus> {
 fn last_words(cluster: &Cluster, node: NodeId) -> String {
     let log = fs::read(cluster.node_dir(node).join("log")).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
-    let error = log.lines().rev().take(10).find_map(|line| line.strip_prefix("error: "));
+    let error = log.lines().rev().take(10).find_map(skiff_proto::phrases::released::exit_error);
     error.or(log.lines().last()).unwrap_or_default().to_owned()
 }
 

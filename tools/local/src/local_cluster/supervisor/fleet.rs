@@ -15,7 +15,7 @@ use super::network::Switch;
 use super::node::Machine;
 use super::ports::Ports;
 use crate::local_cluster::binary;
-use crate::local_cluster::control::{BEING_CLONED, Launch, MachineStatus, NodeStatus, Request};
+use crate::local_cluster::control::{BeingCloned, Launch, MachineStatus, NodeStatus, Request};
 use crate::local_cluster::spec::NodeId;
 use crate::local_cluster::state::{self, Cluster};
 
@@ -130,8 +130,8 @@ impl Fleet {
                 });
                 Ok(())
             }
-            Request::Shutdown(_) => bail!(BEING_CLONED),
-            _ if self.frozen.is_some() => bail!(BEING_CLONED),
+            Request::Shutdown(_) => bail!(BeingCloned),
+            _ if self.frozen.is_some() => bail!(BeingCloned),
             Request::Start { nodes, launch } => nodes.iter().try_for_each(|node| {
                 self.start(*node, &launch).with_context(|| format!("start {node}"))
             }),
