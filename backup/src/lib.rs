@@ -2,6 +2,7 @@
 
 #![allow(clippy::result_large_err)]
 
+mod report;
 pub mod schedule;
 pub mod sealed;
 pub mod snapshot;

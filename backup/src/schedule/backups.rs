@@ -24,6 +24,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::deadline::{self, Task};
 use super::{MAX_WAIT_SECONDS, Reload, now, plan};
+use crate::report::Line;
 use crate::sealed::Passphrase;
 use crate::snapshot::Source;
 use crate::status::{self, Job};
@@ -274,9 +275,9 @@ async fn start(settings: &Settings, slot: i64, name: String) -> io::Result<Outco
     input.write_all(&[serde_json::to_vec(&run)?, b"\n".into()].concat()).await?;
     let (mut lines, mut last_line) = (BufReader::new(log).lines(), String::new());
     while let Ok(Some(line)) = lines.next_line().await {
-        match line.strip_prefix("Warning: ") {
-            Some(warning) => tracing::warn!(backup = run.name, "{warning}"),
-            None => tracing::debug!(backup = run.name, "{line}"),
+        match Line::parse(&line) {
+            Line::Warning(warning) => tracing::warn!(backup = run.name, "{warning}"),
+            Line::Progress(step) => tracing::debug!(backup = run.name, "{step}"),
         }
         last_line = line;
     }

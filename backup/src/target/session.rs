@@ -8,6 +8,8 @@ use skiff_kit::backoff::Backoff;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::report::Line;
+
 /// For a server that has responded. The time starts again with each request.
 const OUTAGE_BUDGET: Duration = Duration::from_secs(300);
 /// For any other, so that a wrong endpoint is reported at once.
@@ -83,7 +85,7 @@ impl Retries {
 
     pub fn warn(&self, warning: &str) {
         match self.observer.get() {
-            Some((_, report)) => report(&format!("Warning: {warning}")),
+            Some((_, report)) => report(&Line::Warning(warning).to_string()),
             None => tracing::warn!("{warning}"),
         }
     }

@@ -9,6 +9,7 @@ use skiff_archive::{Entry, Error, Metadata, Sink};
 use tokio_util::sync::CancellationToken;
 
 use super::BackupError;
+use crate::report::Line;
 use crate::target::Target;
 
 const SLEEP_STEP: Duration = Duration::from_millis(100);
@@ -66,7 +67,7 @@ impl Progress {
     }
 
     pub fn warn(&self, warning: &str) {
-        self.report(&format!("Warning: {warning}"));
+        self.report(&Line::Warning(warning).to_string());
     }
 
     /// Counts the bytes of a stream, and fails it after an interrupt.
