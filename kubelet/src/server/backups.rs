@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tonic::body::Body;
 
 use super::pages::TEXT;
-use super::volumes::{Outcome, VolumeEndpoint, line, send, stream};
+use super::volumes::{Outcome, VolumeEndpoint, line, send, spawn, stream};
 use crate::host::upload::{Upload, forward};
 
 /// 64 MiB. Any further files are sent with their contents.
@@ -64,7 +64,7 @@ impl VolumeEndpoint {
         let key = (name.to_owned(), copy_id.to_owned());
         let trash = self.trash.clone();
         let runtime = Handle::current();
-        skiff_kit::spawn(edge::blocking("kubelet-backup", name.to_owned(), move || {
+        spawn(edge::blocking("kubelet-backup", name.to_owned(), move || {
             let send = |reply: ReflinkReply| drop(sender.try_send(line(reply)));
             let Some(dir) = dir else {
                 return send(ReflinkReply::Error("the volume has no directory".into()));

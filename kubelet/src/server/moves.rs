@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::pages::{TEXT, page};
-use super::volumes::{Outcome, VolumeEndpoint, line, stream};
+use super::volumes::{Outcome, VolumeEndpoint, line, spawn, stream};
 use crate::host::upload::{Upload, forward};
 
 /// A hold ends after this time without a renewal, because a connection can be lost silently.
@@ -42,7 +42,7 @@ impl VolumeEndpoint {
         let name = name.to_owned();
         let id = id.to_owned();
         let (sender, response) = stream(TEXT);
-        skiff_kit::spawn(async move { self.hold(&name, &id, restart, sender).await });
+        spawn(async move { self.hold(&name, &id, restart, sender).await });
         response
     }
 
@@ -90,7 +90,7 @@ impl VolumeEndpoint {
         let (session, volume) = self.moves.begin_as_target(name, id).await?;
         let ((lines, response), (chunks, upload)) = (stream(TEXT), Upload::channel());
         let (moves, progress) = (self.moves.clone(), lines.clone());
-        skiff_kit::spawn(async move {
+        spawn(async move {
             let received = moves.on_disk(move |moves| {
                 let mut archive = Reporting { upload, lines: &progress, bytes: 0 };
                 let on_unpacked = || progress.blocking_send(line(MoveInReply::Verifying)).is_ok();

@@ -18,7 +18,7 @@ use skiff_volume::users::FENCE;
 use tonic::body::Body;
 
 use super::pages::{TEXT, page};
-use super::volumes::{Outcome, VolumeEndpoint, send_archive};
+use super::volumes::{Outcome, VolumeEndpoint, send_archive, spawn};
 use crate::host::upload::{Upload, forward};
 use crate::ports::Phase;
 use crate::worker::Pause;
@@ -88,7 +88,7 @@ impl VolumeEndpoint {
         let volume = self.get_writable_volume(volume).await?;
         // In a task of its own, so that the pods stay paused if the client disconnects.
         let undelete = self.undelete(entry.to_owned(), volume, restart);
-        Ok(page(TEXT, skiff_kit::spawn(undelete).await??.unwrap_or_default()))
+        Ok(page(TEXT, spawn(undelete).await??.unwrap_or_default()))
     }
 
     async fn undelete(

@@ -29,8 +29,10 @@ use skiff_volume::transfer::{self, TransferError};
 use skiff_volume::trash::Trash;
 use skiff_volume::users::VolumesInUse;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
+use tracing::Instrument;
 
 use super::pages::{TEXT, failure, page, with_body};
 use crate::backup::hold::{HoldError, Holds};
@@ -69,7 +71,14 @@ impl VolumeEndpoint {
     }
 
     async fn serve(self: Arc<Self>, query: &str, body: Body) -> Outcome {
-        match Request::parse(query)? {
+        let request = Request::parse(query)?;
+        let verb = request.verb().name();
+        let span = tracing::info_span!("volumes", verb = %verb, object = %request.object());
+        self.dispatch(request, body).instrument(span).await
+    }
+
+    async fn dispatch(self: Arc<Self>, request: Request<'_>, body: Body) -> Outcome {
+        match request {
             Request::Features => Ok(page(TEXT, Features::current().to_json())),
             Request::Read { volume } => self.read(volume).await,
             Request::Write { volume } => self.write(volume, body).await,
@@ -141,7 +150,7 @@ impl VolumeEndpoint {
         let (id, pod) = (id.to_owned(), self.api.get(&Target::one(&PODS, namespace, name)).await?);
         let pod: Pod = pod.parse()?;
         let (sender, response) = stream(TEXT);
-        skiff_kit::spawn(async move {
+        spawn(async move {
             let send = |reply: HoldReply| drop(sender.try_send(line(reply)));
             match self.holds.hold(&pod, &id, &send, sender.closed()).await {
                 Ok(()) => send(HoldReply::Released),
@@ -181,8 +190,15 @@ fn write_response(
         let _permit = permit;
         write(&mut Download(sender))
     };
-    skiff_kit::spawn(edge::blocking("kubelet-backup", name, pack));
+    spawn(edge::blocking("kubelet-backup", name, pack));
     Ok(response)
+}
+
+/// Starts work that outlasts its request, and whose log lines still name the request's object.
+pub(super) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    skiff_kit::spawn(work.in_current_span())
 }
 
 pub(super) fn line(reply: impl Display) -> Bytes {

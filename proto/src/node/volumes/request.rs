@@ -112,7 +112,7 @@ impl Verb {
         Self::MoveEnd,
     ];
 
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Features => "features",
             Self::Read => "read",
@@ -198,6 +198,30 @@ impl<'a> Request<'a> {
             (Verb::MoveEnd, &[volume, id]) => Self::MoveEnd { volume, id },
             _ => return Err(unsupported()),
         })
+    }
+
+    /// What the request is about: a volume, a pod as `NAMESPACE/NAME`, or else an entry or a hold.
+    pub fn object(&self) -> String {
+        match *self {
+            Self::Features | Self::Trash | Self::ReadableTrash | Self::Import { volume: None } => {
+                String::new()
+            }
+            Self::Hold { namespace, pod, .. } => format!("{namespace}/{pod}"),
+            Self::Release { id } => id.to_owned(),
+            Self::Purge { entry } | Self::Export { entry } => entry.to_owned(),
+            Self::Read { volume }
+            | Self::Write { volume }
+            | Self::Scan { volume, .. }
+            | Self::Reflink { volume, .. }
+            | Self::Import { volume: Some(volume) }
+            | Self::Undelete { volume, .. }
+            | Self::MoveSize { volume }
+            | Self::MoveCheck { volume, .. }
+            | Self::MoveOut { volume, .. }
+            | Self::MoveRenew { volume, .. }
+            | Self::MoveIn { volume, .. }
+            | Self::MoveEnd { volume, .. } => volume.to_owned(),
+        }
     }
 
     pub fn verb(&self) -> Verb {
