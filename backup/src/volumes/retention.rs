@@ -175,4 +175,13 @@ mod tests {
         // The clock was set back.
         assert!(!retention.expired(&all, "01-03T00").contains(&"01-03T00"));
     }
+
+    #[test]
+    fn a_backup_expires_only_those_of_its_own_cluster() {
+        let mut all = ["01-01T00", "01-02T00", "01-03T00", "01-04T00"].map(backup);
+        all[0].summary.cluster = "other".into();
+        all[1].summary.cluster = "other".into();
+        let retention = Retention { last: 1, daily: 0, weekly: 0, monthly: 0 };
+        assert_eq!(retention.expired(&all, "01-04T00"), ["01-03T00"]);
+    }
 }

@@ -290,7 +290,9 @@ mod tests {
             [id("shop/db", "default"), id("db", "shop"), id("b", "default")],
             [Ok("a"), Ok("a"), Ok("b")]
         );
-        assert!(matches!(id("db", "default"), Err(TrashError::NotFound(_))));
+        let not_found = |what: &str| Err(TrashError::NotFound(what.into()));
+        assert_eq!(id("db", "default"), not_found("with the ID db or of claim default/db"));
+        assert_eq!(id("other/db", "shop"), not_found("of claim other/db"));
         assert_eq!(
             id("log", "shop"),
             Err(TrashError::Ambiguous("claim shop/log".into(), "c, d".into()))

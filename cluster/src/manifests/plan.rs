@@ -203,6 +203,7 @@ pub fn prune(
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use skiff_proto::resource::CONFIG_MAPS;
 
     use super::*;
@@ -295,5 +296,60 @@ mod tests {
         assert_eq!(decide(&map, &[other]), Prune::Forget);
         assert_eq!(decide(&id(&NAMESPACES, "", "kube-system"), &[own]), Prune::Release);
         assert_eq!(decide(&id(&NODES, "", "node-1"), &[own]), Prune::Release);
+    }
+
+    fn object(api_version: &str, kind: &str, namespace: &str) -> Value {
+        json!({"apiVersion": api_version, "kind": kind, "metadata": {"namespace": namespace, "name": "a"}})
+    }
+
+    /// An object with a wrong identity would be applied, and then pruned under its former one.
+    #[test]
+    fn an_object_is_identified_by_its_group_kind_and_scope() {
+        let info = |resource: &Resource, kind: &str, namespaced| ResourceInfo {
+            resource: resource.clone(),
+            kind: kind.to_owned(),
+            namespaced,
+            singular: String::new(),
+            short_names: Vec::new(),
+            categories: Vec::new(),
+            verbs: Vec::new(),
+            subresources: Vec::new(),
+            columns: Vec::new(),
+        };
+        let served = [
+            info(&NODES, "Node", false),
+            info(&CONFIG_MAPS, "ConfigMap", true),
+            info(&WIDGETS, "Widget", true),
+        ];
+        let find = |api_version, kind, namespace| {
+            let target = target(&object(api_version, kind, namespace), &served)?;
+            Some(format!("{} in {}", ObjectId::of(&target), target.resource.version))
+        };
+        assert_eq!(find("v1", "ConfigMap", "shop").as_deref(), Some("configmaps shop/a in v1"));
+        assert_eq!(find("v1", "ConfigMap", "").as_deref(), Some("configmaps default/a in v1"));
+        assert_eq!(find("v1", "Node", "shop").as_deref(), Some("nodes a in v1"));
+        assert_eq!(
+            find("example.com/v2", "Widget", "shop").as_deref(),
+            Some("widgets shop/a in v2")
+        );
+        assert_eq!(find("example.org/v1", "Widget", "shop"), None);
+        assert_eq!(find("example.com/v1", "Gadget", "shop"), None);
+    }
+
+    #[test]
+    fn a_crd_defines_one_kind_of_one_group() {
+        let spec = json!({"group": "example.com", "names": {"kind": "Widget"}});
+        let crd = json!({"kind": "CustomResourceDefinition", "spec": spec});
+        let widget = object("example.com/v1", "Widget", "");
+        assert!(defines(&crd, &widget));
+        assert!(!defines(&crd, &object("example.org/v1", "Widget", "")));
+        assert!(!defines(&crd, &object("example.com/v1", "Gadget", "")));
+        assert!(!defines(&json!({"kind": "Template", "spec": spec}), &widget));
+    }
+
+    #[test]
+    fn an_object_is_applied_after_those_that_it_may_refer_to() {
+        let ranks = ["Namespace", "Secret", "Deployment"].map(|kind| rank(&object("v1", kind, "")));
+        assert!(ranks[0] < ranks[1] && ranks[1] < ranks[2], "{ranks:?}");
     }
 }

@@ -186,6 +186,8 @@ mod tests {
         let message = insufficient_space_message(disk, 7);
         assert!(message.contains("(88% of 1.5 GiB used). Failed"), "{message}");
         assert!(message.contains("(freed 7 bytes). Investigate"), "{message}");
+        let message = insufficient_space_message(DiskSpace { capacity_bytes: 3 << 19, ..disk }, 7);
+        assert!(message.contains(" of 1.5 MiB used"), "{message}");
     }
 
     #[test]
@@ -248,5 +250,27 @@ mod tests {
         let found = references(&serde_json::from_value(pod).expect("a pod"));
         let expected = ["a.test/b:1", "a.test/d:1", "a.test/e:1", "docker.io/library/init:latest"];
         assert_eq!(found.iter().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn an_image_is_needed_until_its_last_pod_is_gone() {
+        let mut usage = Usage::default();
+        usage.set("a", ["web".to_owned(), "db".to_owned()].into(), at(0));
+        usage.set("b", ["web".to_owned()].into(), at(0));
+        assert_eq!(Vec::from_iter(usage.needed()), ["db", "web"]);
+        usage.set("a", BTreeSet::new(), at(1));
+        assert_eq!(Vec::from_iter(usage.needed()), ["web"]);
+    }
+
+    #[test]
+    fn an_image_is_a_candidate_from_the_moment_it_reaches_the_minimum_age() {
+        let policy = Policy { min_age: HOUR, ..Policy::default() };
+        let state = |now| {
+            let candidates =
+                Usage::default().candidates(vec![image("web", 0)], &policy, at(now), HOUR);
+            (candidates.len(), policy.next_eligible(&[image("web", 0)], at(now)))
+        };
+        assert_eq!(state(3599), (0, Some(at(3600))));
+        assert_eq!(state(3600), (1, None));
     }
 }

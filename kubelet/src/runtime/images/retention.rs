@@ -169,4 +169,10 @@ mod tests {
         let found: Vec<_> = images.iter().map(|one| (one.names.len(), one.pinned)).collect();
         assert_eq!(found, [(2, false), (2, true), (1, true)]);
     }
+
+    #[test]
+    fn an_image_with_two_pinned_names_is_pinned() {
+        let records = ["first", "second"].map(|name| record(name, "a", Retention::Pinned.labels()));
+        assert!(group(records.into())[0].pinned);
+    }
 }

@@ -105,4 +105,25 @@ mod tests {
         assert_eq!(reserve(Resource::Inodes, 1000, &bytes), 100);
         assert!(!is_short(Resource::Inodes, Space::default(), &bytes));
     }
+
+    #[test]
+    fn a_disk_is_short_only_below_its_reserve() {
+        let short =
+            |available| is_short(Resource::Storage, Space { available, capacity: 1000 }, &[]);
+        assert!(short(99));
+        assert!(!short(100));
+    }
+
+    #[test]
+    fn a_file_system_that_reports_no_capacity_is_never_short() {
+        let amount = Amount::Absolute(100);
+        let inodes = [Threshold { dir: "/".into(), resource: Resource::Inodes, amount }];
+        assert!(!is_short(Resource::Inodes, Space::default(), &inodes));
+    }
+
+    #[test]
+    fn a_disk_is_checked_again_before_half_of_its_free_space_can_be_filled() {
+        let seconds = |gibibytes: i64| check_interval(gibibytes << 30).as_secs();
+        assert_eq!([-1, 0, 5, 10, 1000].map(seconds), [1, 1, 5, 10, 30]);
+    }
 }

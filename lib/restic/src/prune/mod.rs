@@ -178,13 +178,4 @@ impl Step<'_> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_emptiest_packs_are_copied_until_little_is_unused() {
-        let expected = Plan { unused: [1].into(), copied: [0, 3].into() };
-        assert_eq!(plan(&[100, 100, 100, 100, 1000], &[10, 0, 70, 50, 1000]), expected);
-        assert_eq!(plan(&[100, 1000], &[60, 1000]), Plan::default());
-    }
-}
+mod tests;
