@@ -35,11 +35,8 @@ run=(iptables nftables ca-certificates)
 command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
-# For the console's page. A Node.js from another source includes npm, and conflicts with Debian's.
-page=()
-command -v npm >/dev/null || page=(nodejs npm)
-dist=("${page[@]}" binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
-quick_test=("${page[@]}" bind9-dnsutils binutils busybox-static containernetworking-plugins curl debian-archive-keyring dnsmasq-base dnsperf e2fsprogs etcd-client etcd-server iputils-ping kmod musl-tools nghttp2-client openssl procps python3 python3-grpcio python3-venv python3-websockets shellcheck)
+dist=(binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
+quick_test=(bind9-dnsutils binutils busybox-static containernetworking-plugins curl debian-archive-keyring dnsmasq-base dnsperf e2fsprogs etcd-client etcd-server iputils-ping kmod musl-tools nghttp2-client openssl procps python3 python3-grpcio python3-venv python3-websockets shellcheck)
 # The last line builds the test machine's kernel.
 test=("${dist[@]}" chromium createrepo-c dnf docker-registry libfaketime lintian pebble redis-server rpm slirp4netns systemd uidmap vagrant wireguard-tools xfsprogs
     bc bison flex make)
@@ -331,7 +328,7 @@ for arg in "$@"; do
     case "$arg" in
         --build) wanted+=("${build[@]}") ;;
         --rust) wanted+=(cargo-web rust-web-clippy rustfmt-web) ;;
-        --demo) wanted+=("${build[@]}" "${page[@]}" busybox-static curl python3) ;;
+        --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
         --dist) wanted+=("${build[@]}" "${dist[@]}") ;;
         --quick-test) wanted+=("${build[@]}" "${quick_test[@]}") programs+=(etcd) ;;
         --test) wanted+=("${build[@]}" "${quick_test[@]}" "${test[@]}") programs+=(etcd) ;;

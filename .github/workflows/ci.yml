@@ -15,17 +15,20 @@ jobs:
     timeout-minutes: 240
     # The tests need root on Debian 12. They mount overlays in /tmp, which therefore cannot be an overlay itself.
     container:
-      image: debian:12
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns=host
       volumes: [/tmp, "/lib/modules:/lib/modules:ro"]
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # deploy/programs.sh installs Helm, kubectl, Traefik and MinIO with micromamba.
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - run: rustup component add clippy rustfmt
       - run: .ci/run
 
   dependencies:
@@ -63,7 +66,10 @@ jobs:
         run: brew install protobuf
       - if: runner.os == 'Windows'
         run: choco install protoc --no-progress
-      - run: rustup target add "$TARGET"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - run: rustup update stable && rustup target add "$TARGET"
       - run: tools/console/build.sh
       - run: cargo build --release --locked -p skiff-cli --bin skiffctl --target "$TARGET"
       - run: install -d dist && cp "target/$TARGET/release/skiffctl$SUFFIX" "dist/skiffctl_$PLATFORM$SUFFIX"
@@ -80,12 +86,15 @@ jobs:
         architecture: [amd64, arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: rust:1-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Check that the tag is the version in Cargo.toml
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: ./dev dist ${{ matrix.architecture }}
       - uses: actions/upload-artifact@v4
         with:

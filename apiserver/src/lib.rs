@@ -1,9 +1,5 @@
 //! The API server. `README.md` lists the modules in layers; each imports only those below it.
 
-// `Status` is upstream's, with everything a client may want to know; failures are rare and
-// boxing it would only move the cost to every reader.
-#![allow(clippy::result_large_err)]
-
 pub mod admission;
 mod attributes;
 pub mod audit;

@@ -1,6 +1,6 @@
 //! Reading and writing `metadata` of an object's JSON.
 
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Map, Value};
 use skiff_kinds::KindRef;
 

@@ -1,7 +1,5 @@
 //! Snapshots of the cluster and backups of its volumes, in a directory or an S3 bucket.
 
-#![allow(clippy::result_large_err)]
-
 mod report;
 pub mod schedule;
 pub mod sealed;

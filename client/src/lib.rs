@@ -1,10 +1,6 @@
 //! Talking to the API server: the `Api` trait, over gRPC and over Kubernetes' REST, and what
 //! components build on it (watcher, cache, work queue, event recorder).
 
-// `Status` is upstream's, with everything a client may want to know; failures are rare and
-// boxing it would only move the cost to every reader.
-#![allow(clippy::result_large_err)]
-
 pub mod api;
 pub mod cache;
 pub mod dial;

@@ -26,13 +26,15 @@ use_zigbuild() {
 
 # Makes sure that the Rust toolchain on the PATH has the standard library for a target.
 use_rust_for() { # TRIPLE
-    local root=$cache/rust-1.94.0-$1
+    local rust root
+    rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    root=$cache/rust-$rust-$1
     [ ! -d "$(rustc --print target-libdir --target "$1")" ] || return 0
     if [ ! -e "$root/complete" ]; then
         ! rustup target add "$1" 2>/dev/null || return 0
         command -v micromamba >/dev/null || fail "Rust cannot build for $1; install rustup and run: rustup target add $1"
         echo "installing: Rust for $1 into $root"
-        micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge rust=1.94.0 "rust-std-$1=1.94.0"
+        micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge "rust=$rust" "rust-std-$1=$rust"
         touch "$root/complete"
     fi
     PATH=$root/bin:$PATH

@@ -1,6 +1,8 @@
 //! The few system calls that the embedded programs make, without a C library: entry point, raw calls,
 //! and the memory routines that the compiler expects to find.
 
+#![allow(suspicious_runtime_symbol_definitions, reason = "a pointer to bytes is passed like any other")]
+
 use core::arch::{asm, global_asm};
 
 #[cfg(target_arch = "x86_64")]

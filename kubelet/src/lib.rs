@@ -3,10 +3,6 @@
 //! [`run`] is the whole kubelet over [`ports::Runtime`], [`ports::Network`] and the API. The
 //! crate's README lists its layers.
 
-// `Status` is upstream's, with everything a client may want to know; failures are rare and
-// boxing it would only move the cost to every reader.
-#![allow(clippy::result_large_err)]
-
 pub mod admission;
 pub mod backup;
 pub mod config;

@@ -223,7 +223,7 @@ fn selects(scope: &str, name: &str, wanted: Option<&ScopeRequirement>) -> bool {
     };
     let selector =
         LabelSelector { match_expressions: vec![requirement], ..LabelSelector::default() };
-    let named = Some((scope.to_owned(), name.to_owned())).filter(|_| !name.is_empty());
+    let named = (!name.is_empty()).then(|| (scope.to_owned(), name.to_owned()));
     let labels: Labels = named.into_iter().collect();
     selector.compile().is_ok_and(|selector| selector.matches(&labels))
 }

@@ -79,7 +79,7 @@ fn main() {
     let numbers: Vec<usize> = std::env::args().skip(1).filter_map(|a| a.parse().ok()).collect();
     let default = [100, 10_000, 5_000, 20_000];
     let sizes = if numbers.is_empty() { &default[..] } else { &numbers };
-    for size in sizes.chunks_exact(2) {
+    for size in sizes.as_chunks::<2>().0 {
         measure(size[0], size[1], false);
         measure(size[0], size[1], true);
     }

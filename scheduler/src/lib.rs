@@ -4,10 +4,6 @@
 //! and gives out decisions; the driver feeds it from watches, writes bindings and tells
 //! why pods wait.
 
-// `Status` is upstream's, with everything a client may want to know; failures are rare and
-// boxing it would only move the cost to every reader.
-#![allow(clippy::result_large_err)]
-
 pub mod budgets;
 pub mod config;
 pub mod driver;

@@ -66,11 +66,10 @@ configure() {
     touch "$root/etc/.updated" "$root/var/.updated"
 }
 
-# The host builds the console's page and downloads other programs, so install.sh gets stand-ins for those steps.
+# The host downloads the programs that are not Debian's, so install.sh gets a stand-in for that step.
 prepare_installer() {
     mkdir --mode=1777 "$work/installer"
     cp "$repository/deploy/install.sh" "$work/installer/"
-    ln -s /bin/true "$work/installer/npm"
     ln -s /bin/true "$work/installer/programs.sh"
     hooks=(--customize-hook="sync-in $work/installer /tmp"
         --customize-hook="chroot $root env PATH=/usr/sbin:/usr/bin:/tmp /tmp/install.sh --test >/dev/null")

@@ -549,7 +549,6 @@ impl JoinHandler {
     }
 }
 
-#[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
 fn only_known<T>(request: &Request<T>) -> Result<(), Status> {
     match request.extensions().get::<Arc<User>>() {
         Some(user) if !user.is_anonymous() => Ok(()),
@@ -557,7 +556,6 @@ fn only_known<T>(request: &Request<T>) -> Result<(), Status> {
     }
 }
 
-#[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
 fn only_masters(user: Option<&User>, what: &str) -> Result<(), Status> {
     if user.is_some_and(|user| user.in_group(authn::MASTERS)) {
         return Ok(());

@@ -1,5 +1,4 @@
 //! The order of the write pipeline, observed by an admission plugin of the test's own.
-#![allow(clippy::result_large_err)]
 
 use std::sync::{Arc, Mutex};
 

@@ -1,7 +1,7 @@
 //! Frames as RFC 6455 shows them, and damaged ones.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

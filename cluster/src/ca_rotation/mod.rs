@@ -236,7 +236,6 @@ impl Authorities for Rotator {
     }
 }
 
-#[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
 fn refuse_for(behind: &[String], what: &str) -> Result<(), Status> {
     if behind.is_empty() {
         return Ok(());
@@ -245,7 +244,6 @@ fn refuse_for(behind: &[String], what: &str) -> Result<(), Status> {
 }
 
 impl Rotator {
-    #[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
     fn api(&self) -> Result<Arc<dyn Api>, Status> {
         (self.api)().map_err(Status::internal)
     }
@@ -361,7 +359,6 @@ fn late(what: &str, removal: &str, name: &str) -> String {
     )
 }
 
-#[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
 fn signs(exchange: &Exchange) -> Result<String, Status> {
     let cluster = exchange.authorities.get(CLUSTER);
     let cluster =

@@ -15,7 +15,6 @@ pub struct Machine {
 
 /// The members that make room for a machine which asks for a place: its own from a start that did not come to its end,
 /// and one that was to be at its address and has never come up. `me` is the server that was asked.
-#[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
 pub fn before(
     members: &[Member],
     me: u64,

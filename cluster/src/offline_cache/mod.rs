@@ -113,7 +113,6 @@ impl OfflineCache {
     }
 
     /// What a server says, or else what one said before.
-    #[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
     async fn or_kept(&self, name: &str, said: Result<Arc<Object>>) -> Result<Arc<Object>> {
         match said {
             Ok(object) => {

@@ -42,7 +42,7 @@ impl WaitingApi {
     pub(super) async fn serve(self, members: Arc<Members>) -> Infallible {
         // The API server reports a port that is in use.
         let Ok(listener) = TcpListener::bind(self.address).await else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         let acceptor = TlsAcceptor::from(self.tls);
         accept::serve("API", listener, MAX_CONNECTIONS, |stream, _| {

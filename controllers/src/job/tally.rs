@@ -103,10 +103,10 @@ impl Tally {
                 State::Succeeded if is_indexed(spec) => None,
                 State::Succeeded => Some(&mut uncounted.succeeded),
                 State::Failed if !is_over && kept.contains(uid) => continue,
-                State::Failed => Some(&mut uncounted.failed).filter(|_| counts(spec, member)),
+                State::Failed => counts(spec, member).then_some(&mut uncounted.failed),
                 _ if !is_over => continue,
                 _ if end != Some(End::Failure) => None,
-                _ => Some(&mut uncounted.failed).filter(|_| counts(spec, member)),
+                _ => counts(spec, member).then_some(&mut uncounted.failed),
             };
             if let Some(list) = list
                 && !known.contains(uid)

@@ -84,7 +84,7 @@ impl Counts {
             self.last_error.store(status.as_u16(), Relaxed);
         }
         // Without errors, nothing is written.
-        let _ = self.recent.fetch_update(Relaxed, Relaxed, |old| {
+        let _ = self.recent.try_update(Relaxed, Relaxed, |old| {
             Some(old << 1 | u16::from(status.is_server_error())).filter(|new| *new != old)
         });
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);

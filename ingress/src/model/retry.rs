@@ -123,7 +123,7 @@ impl RetryBudget {
             Some(full_at_ms.max(now_ms) + RETRY_COST_MS)
                 .filter(|full_at_ms| *full_at_ms <= now_ms + MAX_SAVED_RETRIES * RETRY_COST_MS)
         };
-        self.full_at_ms.fetch_update(Relaxed, Relaxed, take).is_ok()
+        self.full_at_ms.try_update(Relaxed, Relaxed, take).is_ok()
     }
 
     /// Returns a retry that has shown that only one endpoint was broken, and not the Service overloaded.
@@ -135,7 +135,7 @@ impl RetryBudget {
         let now_ms = now.as_millis() as u64;
         let add =
             |full_at_ms: u64| (full_at_ms > now_ms).then(|| full_at_ms.saturating_sub(amount_ms));
-        let _ = self.full_at_ms.fetch_update(Relaxed, Relaxed, add);
+        let _ = self.full_at_ms.try_update(Relaxed, Relaxed, add);
     }
 }
 

@@ -32,7 +32,7 @@ pub fn read(secret: &Secret) -> Read<Arc<CertifiedKey>> {
     }
     let key = PrivateKeyDer::from_pem_slice(&part(secret, "tls.key")?)
         .map_err(|error| format!("cannot parse tls.key: {}", fault(&error)))?;
-    let key = rustls::crypto::ring::default_provider()
+    let key = skiff_kit::tls::provider()
         .key_provider
         .load_private_key(key)
         .map_err(|error| format!("tls.key has an unsupported key type: {error}"))?;

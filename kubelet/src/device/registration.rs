@@ -64,7 +64,7 @@ async fn listen(
     let listener = UnixListener::bind(short.join(SOCKET))?;
     let serve =
         |stream, _| serve_connection(devices.clone(), shutdown.clone(), short.clone(), stream);
-    Ok(skiff_kit::accept::serve("device plugins", listener, MAX_CONNECTIONS, serve).await)
+    skiff_kit::accept::serve("device plugins", listener, MAX_CONNECTIONS, serve).await
 }
 
 async fn serve_connection(

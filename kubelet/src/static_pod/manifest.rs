@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use skiff_kinds::tree::{self, Duplicates};
@@ -44,7 +45,7 @@ impl StaticPod {
         let name = format!("{}-{node_name}", name.ok_or(ManifestError::NotAPod)?);
         let canonical = written.to_string();
         // Hashed before defaulting, so that a release with new defaults does not restart the pod.
-        let mut uid = format!("{:x}", Sha256::digest(format!("{node_name}\n{canonical}")));
+        let mut uid = HEXLOWER.encode(&Sha256::digest(format!("{node_name}\n{canonical}")));
         uid.truncate(UID_LENGTH);
 
         let (decoded, _) = kind.decode(canonical.as_bytes(), FieldValidation::Strict)?;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -60,7 +61,7 @@ impl<'a> Source<'a> {
             let digest = Sha256::digest(format!("{}{}", pod.metadata.uid, volume.name));
             let csi = CsiPersistentVolume {
                 driver: inline.driver.clone(),
-                volume_handle: format!("csi-{digest:x}"),
+                volume_handle: format!("csi-{}", HEXLOWER.encode(&digest)),
                 read_only: inline.read_only,
                 fs_type: inline.fs_type.clone(),
                 volume_attributes: inline.volume_attributes.clone(),

@@ -38,7 +38,7 @@ impl Host {
 
     pub async fn start_with(change: impl FnOnce(&mut Config)) -> Host {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root");
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        skiff_kit::tls::install_provider();
         for program in ["/bin/busybox", "/usr/sbin/runc", "/usr/bin/containerd"] {
             assert!(
                 Path::new(program).exists(),

@@ -6,9 +6,13 @@
 use std::io;
 
 pub use netlink_packet_core::NLM_F_ACK;
-use netlink_packet_core::{NLA_F_NESTED, NLM_F_DUMP, NLM_F_REQUEST, NlaBuffer, NlasIterator};
+use netlink_packet_core::{NLA_F_NESTED, NLM_F_DUMP, NLM_F_REQUEST, NlaBuffer};
+pub use netlink_sys::Socket;
 use netlink_sys::SocketAddr;
-pub use netlink_sys::{Socket, protocols};
+
+pub mod protocols {
+    pub use libc::{NETLINK_GENERIC, NETLINK_NETFILTER, NETLINK_ROUTE};
+}
 
 const HEADER_BYTES: usize = 16;
 /// Netfilter and generic netlink both have a header of this size before the attributes.
@@ -63,10 +67,11 @@ pub fn messages(datagram: &[u8]) -> impl Iterator<Item = Message<'_>> {
 
 /// The attributes in some bytes: kind without its flags, and value.
 pub fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    NlasIterator::new(bytes).map_while(|attribute| {
-        let attribute: NlaBuffer<&[u8]> = attribute.ok()?;
-        let (kind, length) = (attribute.kind(), attribute.value_length());
-        attribute.into_inner().get(4..4 + length).map(|value| (kind, value))
+    let mut rest = bytes;
+    std::iter::from_fn(move || {
+        let attribute = NlaBuffer::new(rest).ok()?;
+        rest = rest.get(usize::from(attribute.length()).next_multiple_of(4)..).unwrap_or(&[]);
+        Some((attribute.kind_bare(), attribute.value()))
     })
 }
 
@@ -123,11 +128,11 @@ pub fn message(
 }
 
 /// Opens a non-blocking socket that receives the notifications of these groups.
-pub fn subscribe(protocol: isize, groups: impl IntoIterator<Item = u32>) -> io::Result<Socket> {
-    let mut socket = Socket::new(protocol)?;
+pub fn subscribe(protocol: i32, groups: impl IntoIterator<Item = u32>) -> io::Result<Socket> {
+    let socket = Socket::new(protocol)?;
     socket.bind(&SocketAddr::new(0, 0))?;
     groups.into_iter().try_for_each(|group| socket.add_membership(group))?;
-    socket.set_non_blocking(true)?;
+    socket.set_nonblocking(true)?;
     Ok(socket)
 }
 
@@ -148,8 +153,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn open(protocol: isize) -> io::Result<Connection> {
-        let mut socket = Socket::new(protocol)?;
+    pub fn open(protocol: i32) -> io::Result<Connection> {
+        let socket = Socket::new(protocol)?;
         let port = socket.bind_auto()?.port_number();
         socket.connect(&SocketAddr::new(0, 0))?;
         Ok(Connection { socket, port, sequence: 0 })

@@ -2,10 +2,6 @@
 //! or errors out. `builtin` has the kinds that are compiled in, and says what a new one takes;
 //! `custom` makes kinds of CustomResourceDefinitions. `KindRef` is either, `Catalog` holds all.
 
-// `Status` is upstream's, with everything a client may want to know; failures are rare and
-// boxing it would only move the cost to every reader.
-#![allow(clippy::result_large_err)]
-
 pub mod admission;
 pub mod apply;
 pub mod binding;

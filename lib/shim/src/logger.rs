@@ -38,7 +38,7 @@ impl Logger {
     /// `args` has the keys `log`, `taps`, `max-bytes` and `max-files`, each followed by its value.
     pub fn open(args: &[String]) -> Result<Self> {
         let invalid = |key| Code::InvalidArgument.error(format!("the logger needs a valid {key}"));
-        let find = |key| args.chunks_exact(2).find(|pair| pair[0] == key);
+        let find = |key| args.as_chunks::<2>().0.iter().find(|pair| pair[0] == key);
         let text = |key| find(key).map(|pair| pair[1].clone()).ok_or_else(|| invalid(key));
         let number = |key| text(key)?.parse().map_err(|_| invalid(key));
         let log = LogFile::open(text("log")?, number("max-bytes")?, number("max-files")?);

@@ -1,6 +1,6 @@
 //! The system calls that the standard library lacks. The constants are the same on amd64 and arm64.
 
-use std::ffi::{CString, c_char, c_int, c_ulong};
+use std::ffi::{CString, c_char, c_int, c_ulong, c_void};
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
@@ -40,7 +40,7 @@ impl PollFd {
 }
 
 mod c {
-    use super::{PollFd, c_char, c_int, c_ulong};
+    use super::{PollFd, c_char, c_int, c_ulong, c_void};
 
     type Text = *const c_char;
 
@@ -62,7 +62,7 @@ mod c {
         pub fn statvfs(path: Text, result: *mut [c_ulong; 14]) -> c_int;
         pub fn umount2(target: Text, flags: c_int) -> c_int;
         pub fn unshare(flags: c_int) -> c_int;
-        pub fn write(fd: c_int, bytes: *const u8, count: usize) -> isize;
+        pub fn write(fd: c_int, bytes: *const c_void, count: usize) -> isize;
     }
 }
 
@@ -135,7 +135,7 @@ pub fn catch_signals(signals: &[c_int]) -> io::Result<UnixStream> {
         // SAFETY: `errno` belongs to this thread, and `write` reads one byte.
         unsafe {
             let errno = *c::__errno_location();
-            c::write(SENDER.load(Ordering::Relaxed), &(signal as u8), 1);
+            c::write(SENDER.load(Ordering::Relaxed), [signal as u8].as_ptr().cast(), 1);
             *c::__errno_location() = errno;
         }
     }

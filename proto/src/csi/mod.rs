@@ -4,6 +4,7 @@
 
 pub mod migration;
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -44,7 +45,7 @@ pub fn unique_name(csi: &CsiPersistentVolume) -> String {
 /// The name of the VolumeAttachment of a volume and a node.
 pub fn attachment_name(csi: &CsiPersistentVolume, node: &str) -> String {
     let digest = Sha256::digest(format!("{}{}{node}", csi.volume_handle, csi.driver));
-    format!("csi-{digest:x}")
+    format!("csi-{}", HEXLOWER.encode(&digest))
 }
 
 /// A call of the controller service of a driver.

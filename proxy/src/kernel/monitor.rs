@@ -65,13 +65,12 @@ impl Monitor {
             .or_else(|_| setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES))?;
         // SAFETY: the socket owns its descriptor, and nobody replaces or closes it while the AsyncFd has it.
         let socket = unsafe { AsyncFd::register(socket)? };
-        Ok(Monitor { socket, concerns, buffer: Vec::with_capacity(DATAGRAM_BYTES) })
+        Ok(Monitor { socket, concerns, buffer: vec![0; DATAGRAM_BYTES] })
     }
 
     /// Passes over what has been announced up to now.
     pub fn catch_up(&mut self) {
         for _ in 0..DATAGRAMS_AT_ONCE {
-            self.buffer.clear();
             match self.socket.get_ref().recv(&mut self.buffer, 0) {
                 Ok(_) => {}
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
@@ -85,10 +84,9 @@ impl Monitor {
         loop {
             let mut ready = self.socket.readable().await?;
             let buffer = &mut self.buffer;
-            buffer.clear();
             match ready.try_io(|socket| socket.get_ref().recv(buffer, 0)) {
-                Ok(Ok(_))
-                    if messages(&self.buffer)
+                Ok(Ok(length))
+                    if messages(&self.buffer[..length])
                         .any(|message| !is_own(message.port) && (self.concerns)(&message)) =>
                 {
                     return Ok(());

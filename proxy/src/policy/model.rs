@@ -222,7 +222,7 @@ impl Port {
                 let first = u16::try_from(*first).ok()?;
                 let last = port.end_port.unwrap_or(first);
                 // The API server refuses a range upside down; a store may hold an older one.
-                Some(PortNumber::Range(first, last)).filter(|_| first <= last)?
+                (first <= last).then_some(PortNumber::Range(first, last))?
             }
         };
         Some(Port { protocol: Protocol::read(&port.protocol)?, number })

@@ -186,7 +186,7 @@ impl Store {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.take_proposer();
-            let tasks: Vec<_> = self.tasks.lock().drain(..).collect();
+            let tasks = std::mem::take(&mut *self.tasks.lock());
             for task in tasks {
                 task.abort();
                 // Aborted on purpose.

@@ -240,8 +240,8 @@ fn different_data_is_found_without_a_request_and_without_writes() {
     let before = operations(&cluster);
     cluster.run_for(6_000);
     assert_eq!(operations(&cluster), before);
-    for at in 0..3 {
-        let store = cluster.hosts[at].store().unwrap();
+    for (at, host) in cluster.hosts.iter().enumerate().take(3) {
+        let store = host.store().unwrap();
         assert_eq!((store.data_differs(), store.is_data_trusted()), (at == wrong, at != wrong));
     }
     assert_eq!(problems(&mut cluster, leader), [(format!("m{wrong}"), Problem::DataDiffers)]);

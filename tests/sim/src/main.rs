@@ -2,7 +2,6 @@
 //!
 //! `generate` makes a `plan`, and `runner` gives it to a child process. There, `run` executes it
 //! on a `cluster` over the simulated `os`, and `check` judges the `history`.
-#![allow(clippy::result_large_err)]
 
 mod check;
 mod cluster;

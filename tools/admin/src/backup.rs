@@ -1,7 +1,5 @@
 //! `skiff backup`: the cluster and its local volumes, in a directory or a bucket.
 
-#![allow(clippy::result_large_err)]
-
 mod restore;
 
 use std::io::{self, IsTerminal};

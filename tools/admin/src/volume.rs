@@ -1,7 +1,5 @@
 //! `skiff volume`: moves `skiff-local` volumes, and manages the trash of deleted ones.
 
-#![allow(clippy::result_large_err)]
-
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 

@@ -3,8 +3,6 @@
 //! What is printed is made by pure functions (`columns`, `manifest`, and those of `skiff-inspect`);
 //! `verbs` reads flags, calls the API and prints.
 
-#![allow(clippy::result_large_err)]
-
 mod browser;
 mod colour;
 pub mod columns;

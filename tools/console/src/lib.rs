@@ -1,8 +1,6 @@
 //! The server behind `skiff console`. It serves the page on loopback, and computes each view with
 //! the user's own credentials. README.md describes the protocol.
 
-#![allow(clippy::result_large_err)]
-
 mod actions;
 mod assets;
 mod certificates;

@@ -44,7 +44,7 @@ type Reply = Response<Full<Bytes>>;
 pub enum StartError {
     #[error(
         "this build has no web console, because the page was not built before it: install Node.js \
-         18 or later and npm, run tools/console/build.sh in the source tree, and build again"
+         26 or later and npm, run tools/console/build.sh in the source tree, and build again"
     )]
     NotBuilt,
     #[error("cannot listen on 127.0.0.1:{port}: {cause}. Choose another port with --port")]

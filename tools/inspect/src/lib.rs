@@ -1,8 +1,6 @@
 //! Explains a cluster from what its API serves: `why`, `trace`, `describe` and `history`. The command
 //! line and the console both show these results, so nothing here prints.
 
-#![allow(clippy::result_large_err)]
-
 mod advice;
 pub mod backups;
 pub mod change;

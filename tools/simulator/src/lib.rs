@@ -1,9 +1,6 @@
 //! Simulated nodes. They register, renew their Leases and report their pods as running, through
 //! the API of any Kubernetes cluster. They start no containers.
 
-// `Status` is large, and failures are rare.
-#![allow(clippy::result_large_err)]
-
 mod addresses;
 mod config;
 mod nodes;

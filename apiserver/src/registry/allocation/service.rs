@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 use skiff_kinds::FieldError;
 use skiff_kit::cidr::Cidr;

@@ -290,7 +290,7 @@ impl GatewayReader<'_> {
             443 if is_tcp => https.unwrap_or(port),
             _ => port,
         };
-        match Some(port).filter(|_| is_tcp) {
+        match is_tcp.then_some(port) {
             own @ Some(_) if own == *http && protocol != ListenerProtocol::Http => {
                 Err(format!("Port {port} of the nodes serves HTTP for Ingresses"))
             }

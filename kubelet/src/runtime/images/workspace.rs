@@ -107,7 +107,7 @@ impl Workspace {
     /// True if much was unpacked since it last returned true.
     pub fn needs_flush(&self) -> bool {
         let reset = |bytes| (bytes >= FLUSH_MIN_BYTES).then_some(0);
-        self.unflushed_bytes.fetch_update(Relaxed, Relaxed, reset).is_ok()
+        self.unflushed_bytes.try_update(Relaxed, Relaxed, reset).is_ok()
     }
 
     /// Unpacks a layer while `fetch` stores its blob. Returns `None` to leave it to containerd.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use data_encoding::HEXLOWER;
 use parking_lot::{Condvar, Mutex};
 use sha2::{Digest, Sha256};
 use skiff_host::mounts::MountTable;
@@ -43,7 +44,7 @@ impl Drop for StagingLock {
 
 impl Staging {
     pub fn of(root: &Path, driver: &str, handle: &str) -> Self {
-        let digest = format!("{:x}", Sha256::digest(handle));
+        let digest = HEXLOWER.encode(&Sha256::digest(handle));
         Self::at(volumes_dir(root).join(driver).join(digest))
     }
 

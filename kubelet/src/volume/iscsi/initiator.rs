@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use skiff_host::program::Program;
@@ -63,7 +64,7 @@ impl Lun {
         portals.dedup();
         let initiator = initiator_name.as_deref().unwrap_or_default();
         let key = format!("{iqn} {iscsi_interface} {initiator} {}", portals.join(" "));
-        let interface = format!("skiff-{:.16x}", Sha256::digest(key));
+        let interface = format!("skiff-{}", HEXLOWER.encode(&Sha256::digest(key)[..8]));
         Ok(Self { iqn: iqn.clone(), number, interface, portals })
     }
 

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use netlink_packet_route::RouteNetlinkMessage::{DelAddress, GetAddress, NewAddress};
 use netlink_packet_route::address::{
-    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressHeaderFlags, AddressMessage,
+    AddressScope,
 };
 use nix::libc;
 
@@ -46,7 +47,7 @@ impl Address {
         message.header.family = family(ip);
         message.header.prefix_len = self.cidr.prefix_len();
         message.header.index = self.link;
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = self.lifetime_seconds.unwrap_or(FOREVER);
         // The scope keeps an IPv4 address from being a source. IPv6 needs a preferred lifetime of 0.
         lifetimes.ifa_preferred =
@@ -55,8 +56,8 @@ impl Address {
             message.header.scope = AddressScope::Host;
         }
         let mut flags = AddressFlags::empty();
-        flags.set(AddressFlags::Nodad, self.skip_dad);
-        flags.set(AddressFlags::Noprefixroute, self.host_only && self.lifetime_seconds.is_some());
+        flags.set(AddressFlags::NoDad, self.skip_dad);
+        flags.set(AddressFlags::NoPrefixRoute, self.host_only && self.lifetime_seconds.is_some());
         message.attributes = vec![
             AddressAttribute::Local(ip),
             AddressAttribute::Address(ip),
@@ -74,7 +75,7 @@ impl Address {
 
     fn read(message: &AddressMessage) -> Option<Self> {
         let (header, mut ip, mut owner) = (&message.header, None, None);
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         for attribute in &message.attributes {
             match attribute {
                 // On a point-to-point link, `Address` is the peer's.
@@ -89,7 +90,7 @@ impl Address {
         Some(Self {
             link: header.index,
             cidr: Cidr::new(ip?, header.prefix_len),
-            skip_dad: header.flags.contains(AddressHeaderFlags::Nodad),
+            skip_dad: header.flags.contains(AddressHeaderFlags::NoDad),
             host_only: header.scope == AddressScope::Host || lifetimes.ifa_preferred == 0,
             lifetime_seconds: expires.then_some(lifetimes.ifa_valid),
             owner,

@@ -8,7 +8,7 @@ use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{self, DelLink, GetLink, NewLink, SetLink};
 use netlink_packet_route::link::{
     AfSpecBridge, BridgeVlanInfo, BridgeVlanInfoFlags, InfoBridge, InfoBridgePort, InfoData,
-    InfoKind, InfoPortData, InfoPortKind, InfoVeth, LinkAttribute, LinkExtentMask, LinkFlags,
+    InfoKind, InfoPortData, InfoPortKind, InfoVeth, LinkAttribute, LinkExtMask, LinkFlags,
     LinkInfo, LinkMessage,
 };
 use nix::libc;
@@ -74,7 +74,7 @@ impl Netlink {
     }
 
     pub(super) fn find_link(&mut self, mut query: LinkMessage) -> io::Result<Option<LinkMessage>> {
-        query.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+        query.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
         match self.request(GetLink(query), NLM_F_ACK, link_message) {
             Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(None),
             replies => Ok(replies?.pop()),
@@ -89,7 +89,7 @@ impl Netlink {
 
     /// All links, without their addresses.
     pub fn links(&mut self) -> io::Result<Vec<Link>> {
-        let query = indexed(0, vec![LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])]);
+        let query = indexed(0, vec![LinkAttribute::ExtMask(LinkExtMask::SkipStats)]);
         self.dump(GetLink(query), |reply| Some(read_link(&link_message(reply)?)))
     }
 
@@ -103,7 +103,7 @@ impl Netlink {
         let Some(own) = self.find_link(indexed(link, Vec::new()))? else { return Ok(None) };
         let Some(peer) = read_link(&own).peer else { return Ok(None) };
         let namespace = own.attributes.iter().filter_map(|attribute| match attribute {
-            LinkAttribute::LinkNetNsId(id) => Some(LinkAttribute::IfNetnsId(*id)),
+            LinkAttribute::LinkNetNsId(id) => Some(LinkAttribute::IfNetNsId(*id)),
             _ => None,
         });
         Ok(self.find_link(indexed(peer, namespace.collect()))?.map(|peer| read_link(&peer).mtu))
@@ -149,7 +149,7 @@ impl Netlink {
         peer.attributes.extend(netns.map(LinkAttribute::NetNsFd));
         let info = vec![
             LinkInfo::Kind(InfoKind::Veth),
-            LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
+            LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer)])),
         ];
         self.change(NewLink(new_link(own.name, own.mac, mtu, info)), NLM_F_CREATE | NLM_F_EXCL)
     }
@@ -258,7 +258,7 @@ fn vlan_message(port: u32, vlan: u16, native: bool) -> LinkMessage {
         true => BridgeVlanInfoFlags::Pvid | BridgeVlanInfoFlags::Untagged,
         false => BridgeVlanInfoFlags::empty(),
     };
-    let info = AfSpecBridge::VlanInfo(BridgeVlanInfo { flags, vid: vlan });
+    let info = AfSpecBridge::VlanInfo(BridgeVlanInfo::new(flags, vlan));
     message.attributes.push(LinkAttribute::AfSpecBridge(vec![info]));
     message
 }
@@ -324,8 +324,8 @@ mod tests {
     use super::*;
 
     fn bytes(message: &impl Emitable) -> Vec<u8> {
-        let mut buffer = vec![0; message.buffer_len()];
-        message.emit(&mut buffer);
+        let mut buffer = Vec::new();
+        message.emit(&mut buffer).expect("a valid message");
         buffer
     }
 

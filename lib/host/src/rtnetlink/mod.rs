@@ -64,8 +64,11 @@ impl Netlink {
         flags: u16,
         read: impl Fn(RouteNetlinkMessage) -> Option<T>,
     ) -> io::Result<Vec<T>> {
-        let (mut body, mut replies) = (vec![0; message.buffer_len()], Vec::new());
-        message.emit(&mut body);
+        let mut body = Vec::new();
+        message
+            .emit(&mut body)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let mut replies = Vec::new();
         self.0.exchange((message.message_type(), flags), &body, &[], |reply| {
             let parsed = RouteNetlinkMessage::parse_with_param(reply.body, reply.kind);
             replies.extend(parsed.map(&read).transpose());

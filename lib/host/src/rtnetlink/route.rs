@@ -96,7 +96,7 @@ impl Netlink {
         tunnel: Option<u32>,
     ) -> io::Result<()> {
         let mut message = node_route(pods, gateway, tunnel);
-        message.header.flags.set(RouteFlags::Onlink, gateway.is_some() && tunnel.is_some());
+        message.header.flags.set(RouteFlags::OnLink, gateway.is_some() && tunnel.is_some());
         self.replace(NewRoute(message))
     }
 
@@ -111,7 +111,7 @@ impl Netlink {
     /// Removes the route to a node's pods, if there is one.
     pub fn remove_node_route(&mut self, pods: Cidr) -> io::Result<()> {
         let mut message = node_route(pods, None, None);
-        (message.header.kind, message.header.scope) = (RouteType::Unspec, RouteScope::NoWhere);
+        (message.header.kind, message.header.scope) = (RouteType::Unspec, RouteScope::Nowhere);
         ignore(&[libc::ESRCH], self.change(DelRoute(message), 0))
     }
 }
@@ -142,7 +142,7 @@ fn route_message(link: Option<u32>, route: &Route) -> RouteMessage {
     attributes.extend(route.gw.map(|gateway| RouteAttribute::Gateway(gateway.into())));
     attributes.extend(link.map(RouteAttribute::Oif));
     attributes.extend(route.priority.map(RouteAttribute::Priority));
-    let metrics = [route.mtu.map(RouteMetric::Mtu), route.advmss.map(RouteMetric::Advmss)];
+    let metrics = [route.mtu.map(RouteMetric::Mtu), route.advmss.map(RouteMetric::AdvMss)];
     let metrics: Vec<RouteMetric> = metrics.into_iter().flatten().collect();
     if !metrics.is_empty() {
         attributes.push(RouteAttribute::Metrics(metrics));

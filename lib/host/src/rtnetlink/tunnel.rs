@@ -54,7 +54,7 @@ impl Netlink {
             InfoVxlan::Port(tunnel.port),
             InfoVxlan::Learning(false),
             // As RFC 7348 has it; and what is not there no network card gets wrong.
-            InfoVxlan::UDPCsum(false),
+            InfoVxlan::UdpCsum(false),
         ];
         let info = vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(data))];
         let message = with_flag(new_link(name, Some(tunnel.mac), tunnel.mtu, info), LinkFlags::Up);

@@ -77,7 +77,7 @@ impl Changes {
 
     fn of_groups(groups: impl IntoIterator<Item = u32>) -> io::Result<Changes> {
         let socket = subscribe(protocols::NETLINK_ROUTE, groups)?;
-        Ok(Changes { socket, buffer: Vec::with_capacity(DATAGRAM_BYTES) })
+        Ok(Changes { socket, buffer: vec![0; DATAGRAM_BYTES] })
     }
 
     /// Starts or stops the notifications about neighbours, which even an idle host sends.
@@ -90,9 +90,10 @@ impl Changes {
 
     /// Reads one datagram. Fails with `WouldBlock` if there is none.
     pub fn read(&mut self) -> io::Result<Vec<Notification>> {
-        self.buffer.clear();
         match self.socket.recv(&mut self.buffer, 0) {
-            Ok(_) => Ok(messages(&self.buffer).filter_map(|message| parse(&message)).collect()),
+            Ok(length) => {
+                Ok(messages(&self.buffer[..length]).filter_map(|message| parse(&message)).collect())
+            }
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
                 Ok(vec![Notification::Lost])
             }

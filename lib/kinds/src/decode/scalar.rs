@@ -191,7 +191,7 @@ pub(super) fn canonical_base64(text: &str) -> Result<String, String> {
         Err(error) => {
             let at = match error {
                 base64::DecodeError::InvalidByte(at, _)
-                | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+                | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
                 base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => {
                     plain.len() / 4 * 4
                 }

@@ -61,6 +61,10 @@ static ADDED: [Algorithm; 5] = [
 /// Use this instead of rustls's default provider.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        #[expect(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but the alternative needs aws-lc"
+        )]
         let ring = rustls::crypto::ring::default_provider();
         let WebPkiSupportedAlgorithms { all, mapping } = ring.signature_verification_algorithms;
         let all = all.iter().chain(&ADDED);

@@ -273,7 +273,7 @@ impl<'a, 'r> Reader<'_, 'a, 'r> {
     }
 
     fn verdict(&mut self) -> Result<Step, UnknownRule> {
-        let mut words: Vec<&str> = self.words.drain(..).collect();
+        let mut words: Vec<&str> = std::mem::take(&mut self.words);
         words.reverse();
         let text = words.join(" ");
         step_of(&text).ok_or_else(|| self.unknown(&text))

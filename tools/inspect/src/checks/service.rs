@@ -87,7 +87,7 @@ pub fn unmapped_port(facts: Facts<'_>, service: &Value, wanted: &Value) -> Optio
         let to = endpoints(facts, service, own).into_iter().find(|to| *own != to.port)?;
         // The members of a StatefulSet know each other's ports.
         let target =
-            Some(to.port).filter(|_| !wanted.is_null() || to.pod["spec"]["subdomain"].is_null())?;
+            (!wanted.is_null() || to.pod["spec"]["subdomain"].is_null()).then_some(to.port)?;
         let finding = Cause::WrongPort
             .at(service, format!("is headless, so it does not map port {own} to {target}"));
         Some(finding.fix(format!(

@@ -1,5 +1,4 @@
 //! Creates and deletes the demo's objects, and waits for them.
-#![allow(clippy::result_large_err, reason = "the client API returns Status")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -107,11 +107,12 @@ impl Listener {
     /// All that the kernel has told by now.
     pub fn heard(self) -> Heard {
         let (mut seen, mut heard) = (Seen::default(), Heard::default());
-        let mut buffer = Vec::with_capacity(DATAGRAM_BYTES);
+        let mut buffer = vec![0; DATAGRAM_BYTES];
         for _ in 0..MOST_MESSAGES {
-            buffer.clear();
             match self.socket.recv(&mut buffer, 0) {
-                Ok(_) => messages(&buffer).for_each(|message| self.note(&message, &mut seen)),
+                Ok(length) => {
+                    messages(&buffer[..length]).for_each(|message| self.note(&message, &mut seen))
+                }
                 // Some were lost: what is left still tells the way.
                 Err(why) if why.raw_os_error() == Some(libc::ENOBUFS) => {}
                 Err(_) => break,

@@ -4,7 +4,6 @@ use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use rustls::crypto::ring::default_provider;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Serialize;
@@ -149,7 +148,9 @@ fn check(cert: &[u8], key: &[u8]) -> anyhow::Result<()> {
     let (_, cert) = parse_x509_certificate(&cert).context("cannot parse the certificate")?;
     let key = PrivateKeyDer::from_pem_slice(key).context("cannot parse the private key")?;
     // One of a kind that is not known here may be of use to a server.
-    let Ok(key) = default_provider().key_provider.load_private_key(key) else { return Ok(()) };
+    let Ok(key) = skiff_kit::tls::provider().key_provider.load_private_key(key) else {
+        return Ok(());
+    };
     let fits = key.public_key().is_none_or(|public| *public == *cert.public_key().raw);
     anyhow::ensure!(fits, "the private key does not match the certificate");
     Ok(())
