@@ -140,7 +140,7 @@ impl Said {
     pub fn new(headers: &[(String, String)]) -> Option<Self> {
         let header = |(name, value): &(String, String)| {
             let name = AsciiMetadataKey::from_bytes(name.to_lowercase().as_bytes()).ok()?;
-            Some((name, value.parse::<AsciiMetadataValue>().ok()?))
+            Some((name, AsciiMetadataValue::try_from(value.as_bytes()).ok()?))
         };
         headers.iter().map(header).collect::<Option<_>>().map(Self)
     }
@@ -630,4 +630,17 @@ fn exec_input(
 ) -> impl Stream<Item = api::ExecInput> + Send + 'static {
     wire::begun_with(api::exec_input::Input::Start(start), input.map(Into::into))
         .map(|input| api::ExecInput { input: Some(input) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_may_have_any_letter_but_no_line_break() {
+        let as_user = |name: &str| Said::new(&[("Impersonate-User".into(), name.into())]);
+        let headers = as_user("josé").expect("a valid header");
+        assert_eq!(Vec::from_iter(headers.headers()), [("impersonate-user", "josé".as_bytes())]);
+        assert!(as_user("a\nb").is_none());
+    }
 }

@@ -217,7 +217,7 @@ pub fn identify(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {
     let who = who.into_iter().filter(|(_, value)| !value.is_empty());
     let fields = who.map(|(name, value)| (name.to_owned(), value)).chain(groups).chain(extra);
     let fields = fields.map(|(name, value)| {
-        let exact = HeaderValue::try_from(value).ok().filter(|_| value.trim_ascii() == value);
+        let exact = HeaderValue::from_bytes(value.as_bytes()).ok().filter(|_| value.trim_ascii() == value);
         HeaderName::try_from(&name).ok().zip(exact).ok_or_else(|| {
             let message = format!(
                 "cannot forward the user's identity to the aggregated API server: {value:?} is not a valid value for the header {name}"

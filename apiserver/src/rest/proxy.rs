@@ -174,7 +174,8 @@ fn redirect(place: &str, query: Option<&str>) -> Answer {
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    let to = HeaderValue::try_from(format!("{place}/{query}")).map_err(Status::internal)?;
+    let to =
+        HeaderValue::try_from(format!("{place}/{query}").into_bytes()).map_err(Status::internal)?;
     response.headers_mut().insert(header::LOCATION, to);
     Ok(response)
 }
@@ -200,7 +201,7 @@ pub fn passed_on<B>(request: Request<B>, place: &str, page: &str) -> Result<Requ
     let secrets: Vec<HeaderName> = headers.keys().filter(|name| secret(name)).cloned().collect();
     secrets.iter().for_each(|name| drop(headers.remove(name)));
     let mut set = |name: HeaderName, value: String| {
-        HeaderValue::try_from(value).map(|value| headers.insert(name, value)).is_ok()
+        HeaderValue::try_from(value.into_bytes()).map(|value| headers.insert(name, value)).is_ok()
     };
     if let Some(host) = host {
         set(header::HOST, host);

@@ -66,7 +66,7 @@ pub fn authenticated(record: &Record, user: &Arc<User>, path: &str) {
 }
 
 pub fn finish(record: Arc<Record>, mut response: Response<Body>) -> Response<Body> {
-    if let Ok(id) = HeaderValue::from_str(&record.origin().id) {
+    if let Ok(id) = HeaderValue::from_bytes(record.origin().id.as_bytes()) {
         response.headers_mut().insert(AUDIT_ID, id);
     }
     let keeps_running = if record.origin().protocol == Protocol::Rest {

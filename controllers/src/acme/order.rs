@@ -7,6 +7,7 @@ use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType,
     Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
+use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 use skiff_kit::pki::Identity;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::acme::AcmeChallenge;
@@ -102,10 +103,25 @@ pub async fn run(
     }
     let key_pem = match progress.key_pem.clone() {
         Some(key_pem) => key_pem,
-        None => order.finalize().await?,
+        None => {
+            let (request, key) = signing_request(&wanted.hosts)
+                .map_err(|error| instant_acme::Error::Other(error.into()))?;
+            order.finalize_csr(request.der()).await?;
+            key.serialize_pem()
+        }
     };
     progress.key_pem = Some(key_pem.clone());
     Ok(Identity { cert_pem: order.poll_certificate(&POLLING).await?, key_pem })
+}
+
+/// `Order::finalize` would choose a P-384 key, which makes each handshake slower.
+fn signing_request(
+    hosts: &BTreeSet<String>,
+) -> Result<(CertificateSigningRequest, KeyPair), rcgen::Error> {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().cloned()))?;
+    params.distinguished_name = DistinguishedName::new();
+    Ok((params.serialize_request(&key)?, key))
 }
 
 async fn create(

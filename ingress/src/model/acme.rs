@@ -48,7 +48,7 @@ fn self_signed(challenge: &AcmeChallenge) -> Result<Key, Box<dyn std::error::Err
     let mut params = CertificateParams::new([challenge.host.clone()])?;
     let hash = digest(&SHA256, challenge.key_authorization.as_bytes());
     params.custom_extensions.push(CustomExtension::new_acme_identifier(hash.as_ref()));
-    let pair = KeyPair::generate()?;
+    let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let certificate = params.self_signed(&pair)?.der().clone();
     let der = PrivatePkcs8KeyDer::from(pair.serialize_der());
     let key = PROVIDER.key_provider.load_private_key(der.into())?;

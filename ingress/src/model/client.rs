@@ -72,5 +72,6 @@ impl Client {
 
 /// Addresses, numbers and expanded templates are always valid header values.
 pub fn header(value: impl ToString) -> HeaderValue {
-    HeaderValue::try_from(value.to_string()).unwrap_or_else(|_| HeaderValue::from_static(""))
+    HeaderValue::try_from(value.to_string().into_bytes())
+        .unwrap_or_else(|_| HeaderValue::from_static(""))
 }

@@ -196,7 +196,7 @@ impl Policy {
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let header = line.split_once(':').and_then(|(name, value)| {
                 let name = name.trim().parse::<HeaderName>().ok().filter(|name| !is_framing(name));
-                name.zip(value.trim().parse::<HeaderValue>().ok())
+                name.zip(HeaderValue::from_bytes(value.trim().as_bytes()).ok())
             });
             match header {
                 None => {

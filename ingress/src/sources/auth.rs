@@ -154,7 +154,7 @@ impl AuthReader<'_> {
         }
         let realm = self.get("auth-realm").unwrap_or_default();
         let realm = realm.replace('\\', "\\\\").replace('"', "\\\"");
-        let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
+        let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes());
         let challenge = challenge.map_err(|_| invalid("auth-realm", "has a control character"))?;
         Ok(BasicAuth::new(users, challenge))
     }
@@ -205,7 +205,7 @@ impl AuthReader<'_> {
         };
         let target = self.targets.of_host(host, port, self.services);
         let route = Route { target, ..self.route.with_policy(Arc::new(policy)) };
-        Some((route, HeaderValue::try_from(text).ok()?))
+        Some((route, HeaderValue::from_bytes(text.as_bytes()).ok()?))
     }
 
     fn client(&self) -> Result<ClientAuth, Invalid> {

@@ -48,7 +48,7 @@ async fn hsts_needs_a_setting_and_https() {
 async fn response_headers_come_from_the_settings_and_the_ingress() {
     let edge = edge_with(json!({"response-headers": "X-Frame-Options: DENY\nX-Tier: all"})).await;
     let pod = scripted(|_| "HTTP/1.1 200 OK\r\nServer: old\r\nContent-Length: 0\r\n\r\n".into());
-    let headers = "X-Tier: web\r\n\nServer:\nContent-Length: 9\nLink: <a>\nLink: <b>";
+    let headers = "X-Tier: café\r\n\nServer:\nContent-Length: 9\nLink: <a>\nLink: <b>";
     expose(&edge, "web", "/", pod.await, &[("skiff.dev/response-headers", headers)]).await;
     let head = edge.get(false, HOST, "/", "").await.head;
     let mut lines: Vec<_> = head.lines().skip(1).filter(|line| !line.starts_with("date")).collect();
@@ -61,7 +61,7 @@ async fn response_headers_come_from_the_settings_and_the_ingress() {
             "link: <a>",
             "link: <b>",
             "x-frame-options: deny",
-            "x-tier: web"
+            "x-tier: café"
         ]
     );
     until("the Event", async || edge.events().concat().contains("response-headers: has a line"))

@@ -72,7 +72,7 @@ async fn log_in(edge: &Edge, host: &str, credentials: &str) -> Answer {
 #[tokio::test]
 async fn basic_authentication_follows_its_secret() {
     let (edge, pod) = (Edge::start().await, Upstream::echo().await);
-    let basic = [("auth-type", "basic"), ("auth-secret", "users"), ("auth-realm", "a \"b\"")];
+    let basic = [("auth-type", "basic"), ("auth-secret", "users"), ("auth-realm", "ä \"b\"")];
     serve(&edge, "web", ("web.test", "/"), &[&pod], &basic).await;
     assert_eq!(log_in(&edge, "web.test", "ann:pw").await.status, 503);
     has_event(&edge, "Secret default/users does not exist").await;
@@ -84,7 +84,7 @@ async fn basic_authentication_follows_its_secret() {
     secret(&edge, "users", &[("auth", &file)]);
     until("the Secret", async || edge.get(false, "web.test", "/", "").await.status == 401).await;
     let challenge = edge.get(false, "web.test", "/", "").await.head;
-    assert!(challenge.contains(r#"www-authenticate: basic realm="a \"b\"""#), "{challenge}");
+    assert!(challenge.contains(r#"www-authenticate: basic realm="ä \"b\"""#), "{challenge}");
     for credentials in ["ann:pw", "bob:pw", "cy:pw", "di:correct horse battery staple", "ann:pw"] {
         let answer = log_in(&edge, "web.test", credentials).await;
         assert_eq!(answer.status, 200, "{credentials}");

@@ -29,6 +29,16 @@ async fn old_versions_and_weak_ciphers_get_an_alert() {
     edge.stop().await;
 }
 
+/// Another group would cost each connection a second round trip.
+#[tokio::test]
+async fn the_key_that_a_client_sends_first_is_used() {
+    let edge = Edge::start().await;
+    let line = format!("s_client -connect {} -tls1_3 -groups X25519:P-256:P-384", edge.https);
+    let said = run("openssl", line.split(' ').map(str::to_owned).collect()).await;
+    assert!(said.contains("Temp Key: X25519"), "{said}");
+    edge.stop().await;
+}
+
 #[tokio::test]
 async fn a_client_cannot_renegotiate() {
     // The refusal leaves with the next thing that the ingress writes: here, when it closes the idle connection.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use http::{HeaderName, HeaderValue, Request, StatusCode, header};
+use http::{HeaderName, Request, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Bytes;
 use rustls::pki_types::ServerName;
@@ -218,10 +218,10 @@ fn request(get: &Get<'_>) -> Result<Request<Empty<Bytes>>, http::Error> {
     };
     let address = get.url.authority();
     let host = first(header::HOST).filter(|host| !host.is_empty()).unwrap_or(&address);
-    let mut request = Request::get(&get.url.target).header(header::HOST, host);
+    let mut request = Request::get(&get.url.target).header(header::HOST, host.as_bytes());
     let agent = first(header::USER_AGENT).unwrap_or(get.user_agent);
     if !agent.is_empty() {
-        request = request.header(header::USER_AGENT, agent);
+        request = request.header(header::USER_AGENT, agent.as_bytes());
     }
     let accept = first(header::ACCEPT);
     if accept.is_none() {
@@ -233,7 +233,7 @@ fn request(get: &Get<'_>) -> Result<Request<Empty<Bytes>>, http::Error> {
         if own || name == header::ACCEPT && accept == Some("") {
             continue;
         }
-        request = request.header(name, HeaderValue::try_from(&given.value)?);
+        request = request.header(name, given.value.as_bytes());
     }
     request.header(header::CONNECTION, "close").body(Empty::new())
 }
@@ -267,11 +267,25 @@ mod tests {
         let mut lines: Vec<String> = request
             .headers()
             .iter()
-            .map(|(name, value)| format!("{name}: {}", value.to_str().expect("text")))
+            .map(|(name, value)| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes())))
             .collect();
         // The order of values of one name is kept.
         lines.sort_by(|a, b| a.split(':').next().cmp(&b.split(':').next()));
         assert_eq!(lines, expect);
+    }
+
+    #[test]
+    fn a_header_need_not_be_ascii() {
+        check(
+            &[("User-Agent", "größe"), ("X-Test", "café")],
+            &[
+                "accept: */*",
+                "connection: close",
+                "host: 10.42.0.2:80",
+                "user-agent: größe",
+                "x-test: café",
+            ],
+        );
     }
 
     #[test]

@@ -143,7 +143,8 @@ impl Ca {
         let (cert_path, key_path) =
             (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
         if !cert_path.exists() {
-            let key = KeyPair::generate().map_err(|e| fault(name, e))?;
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(|e| fault(name, e))?;
             let params = ca_params(name, SystemTime::now());
             let cert = params.self_signed(&key).map_err(|e| fault(name, e))?;
             // The key first: a certificate without its key would be taken for a whole CA.
@@ -176,7 +177,8 @@ impl Ca {
 
     /// Makes the authority that is to take this one's place.
     pub fn successor(&self, name: &str, now: SystemTime) -> Result<Successor, PkiError> {
-        let key = KeyPair::generate().map_err(|e| fault(name, e))?;
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))?;
         let mut params = ca_params(name, now);
         let own = params.self_signed(&key).map_err(|e| fault(name, e))?;
         params.use_authority_key_identifier_extension = true;
@@ -204,7 +206,8 @@ impl Ca {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         valid_for(&mut params, lifetime, now);
-        let key = KeyPair::generate().map_err(|e| fault(name, e))?;
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))?;
         let cert = params.signed_by(&key, &self.issuer).map_err(|e| fault(name, e))?;
         Ok(Identity { cert_pem: self.with_chain(&cert.pem()), key_pem: key.serialize_pem() })
     }
@@ -291,7 +294,8 @@ fn finish_exchange(dir: &Path, name: &str) -> Result<(), PkiError> {
 pub fn load_or_create_key(dir: &Path, name: &str) -> Result<String, PkiError> {
     let path = dir.join(format!("{name}.key"));
     if !path.exists() {
-        let key = KeyPair::generate().map_err(|e| fault(name, e))?;
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))?;
         write_private(&path, key.serialize_pem().as_bytes())?;
     }
     read(&path)

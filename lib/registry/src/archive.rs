@@ -156,7 +156,11 @@ mod tests {
     #[test]
     fn a_window_of_256_mib_is_rejected() {
         let tar = skiff_fuzz::tar(b"0 a content|");
-        let (mut zstd, mut xz) = (zstd(&tar), xz(&tar));
+        // Only a frame of unknown size has a window descriptor.
+        let mut encoder = zstd::Encoder::new(Vec::new(), 1).expect("starts");
+        io::copy(&mut &tar[..], &mut encoder).expect("compresses");
+        let mut zstd = encoder.finish().expect("compresses");
+        let mut xz = xz(&tar);
         // The frame's window descriptor, and the dictionary size in the first block's header.
         (zstd[5], xz[16]) = ((28 - 10) << 3, (28 - 12) * 2);
         let mut checksum = flate2::Crc::new();

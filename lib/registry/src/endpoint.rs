@@ -417,7 +417,7 @@ fn bearer(body: &[u8]) -> Result<HeaderValue, &'static str> {
 }
 
 fn secret(text: &str) -> Option<HeaderValue> {
-    let mut value = HeaderValue::from_str(text).ok()?;
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;
     value.set_sensitive(true);
     Some(value)
 }

@@ -27,15 +27,15 @@ pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("SKIFF_BIN") {
         return path.into();
     }
+    built_program("skiff")
+}
+
+/// A program that was built with this test, by its path below `target/PROFILE`.
+pub fn built_program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("this test's own path");
-    let dir = test.ancestors().nth(2).expect("target/PROFILE");
-    let path = dir.join("skiff");
-    assert!(
-        path.is_file(),
-        "{} is not there: cargo build --workspace --all-targets",
-        path.display()
-    );
-    path
+    // Cargo does not promise how deep in that directory it puts a test.
+    let found = test.ancestors().skip(1).map(|dir| dir.join(name)).find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("{name} is not built: cargo build --workspace --all-targets"))
 }
 
 /// Where a cluster's files go.

@@ -71,9 +71,7 @@ fn resource(message: &str) -> String {
 
 #[test]
 fn an_operator_reconciles_in_a_pod() {
-    let test = std::env::current_exe().expect("the test's own path");
-    let program = test.ancestors().nth(2).expect("target/PROFILE").join("examples/operator");
-    assert!(program.is_file(), "build it first: cargo build --workspace --all-targets");
+    let program = skiff_e2e::cluster::built_program("examples/operator");
     let cluster = Cluster::with_images("operator");
     let skiff = |line: &str| cluster.skiff(&line.split(' ').collect::<Vec<_>>());
     let logged = |words: &str| {

@@ -113,7 +113,9 @@ impl Process {
 
     /// When it next has work.
     pub fn due_ms(&self) -> u64 {
-        if IS_WOKEN[self.waker_fd].load(SeqCst) { 0 } else { self.deadline_ms }
+        // tokio does not write to the waker for a task that is queued between two runs.
+        let has_task = self.runtime.metrics().global_queue_depth() > 0;
+        if has_task || IS_WOKEN[self.waker_fd].load(SeqCst) { 0 } else { self.deadline_ms }
     }
 
     /// Runs it until it would sleep.

@@ -241,7 +241,7 @@ impl State {
 }
 
 fn set(reply: &mut Reply, name: &'static str, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         reply.headers_mut().insert(name, value);
     }
 }

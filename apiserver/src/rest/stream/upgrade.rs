@@ -124,7 +124,7 @@ impl Upgrade {
         };
         headers.insert(UPGRADE, HeaderValue::from_static(to));
         for (name, value) in [(protocol, &*self.protocol), (SEC_WEBSOCKET_ACCEPT, &self.accept)] {
-            if let Ok(value) = HeaderValue::from_str(value)
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
                 && !value.is_empty()
             {
                 headers.insert(name, value);

@@ -63,7 +63,7 @@ pub fn method_not_allowed(method: &Method) -> Response {
 }
 
 pub fn moved(status: StatusCode, url: String) -> Response {
-    let Ok(location) = HeaderValue::try_from(&url) else {
+    let Ok(location) = HeaderValue::from_bytes(url.as_bytes()) else {
         return bad_request("the request cannot be redirected to a valid URL");
     };
     let mut response = text(status, format!("redirecting to {url}"));

@@ -185,7 +185,8 @@ fn replace_redirects(headers: &mut HeaderMap, from: &str, to: &str) {
             let text = value.to_str().ok()?;
             let (before, url) =
                 text.split_at(text.to_ascii_lowercase().find(marker)? + marker.len());
-            HeaderValue::try_from(format!("{before}{to}{}", url.strip_prefix(from)?)).ok()
+            HeaderValue::try_from(format!("{before}{to}{}", url.strip_prefix(from)?).into_bytes())
+                .ok()
         });
         headers.extend(replaced.map(|value| (Some(name), value)));
     }

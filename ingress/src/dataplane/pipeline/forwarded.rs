@@ -48,9 +48,11 @@ pub fn client(peer: &Client, headers: &HeaderMap, settings: &Settings) -> Client
     };
     let scheme = scheme.map_or_else(|| peer.scheme.clone(), HeaderValue::from_static);
     chain.push(peer.ip.to_string());
-    let value = |text: String| HeaderValue::try_from(text).unwrap_or_else(|_| peer.address.clone());
+    let value = |text: String| {
+        HeaderValue::try_from(text.into_bytes()).unwrap_or_else(|_| peer.address.clone())
+    };
     let host = headers.get(&FORWARDED_HOST).cloned();
-    let host = host.or_else(|| HeaderValue::try_from(last?.host.clone()?).ok());
+    let host = host.or_else(|| HeaderValue::try_from(last?.host.clone()?.into_bytes()).ok());
     let forwarded = forwarded.map(|told| {
         let node = match peer.ip {
             IpAddr::V4(ip) => ip.to_string(),

@@ -163,7 +163,7 @@ impl ClientAuth {
             ("ssl-client-issuer-dn", issuer),
             ("ssl-client-cert", pem),
         ] {
-            let value = value.and_then(|value| HeaderValue::try_from(value).ok());
+            let value = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
             edits.replace(HeaderName::from_static(name), value);
         }
         Ok(edits)

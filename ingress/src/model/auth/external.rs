@@ -58,13 +58,18 @@ impl ExternalAuth {
             ("x-sent-from", "nginx-ingress-controller"),
             ("x-auth-request-redirect", &self.request_redirect.expand(variables)),
         ] {
-            edits.replace(HeaderName::from_static(name), HeaderValue::try_from(value).ok());
+            edits.replace(
+                HeaderName::from_static(name),
+                HeaderValue::from_bytes(value.as_bytes()).ok(),
+            );
         }
         for (name, source) in &self.request_headers {
             let value = match source {
                 HeaderSource::Fixed(value) => Some(value.clone()),
                 HeaderSource::Header(other) => variables.head.headers.get(other).cloned(),
-                HeaderSource::Template(template) => template.expand(variables).parse().ok(),
+                HeaderSource::Template(template) => {
+                    HeaderValue::from_bytes(template.expand(variables).as_bytes()).ok()
+                }
             };
             edits.replace(name.clone(), value.filter(|value| !value.is_empty()));
         }

@@ -65,7 +65,7 @@ impl CorsRules {
 
 fn list<'n>(names: impl Iterator<Item = &'n String>) -> Option<HeaderValue> {
     let text = names.map(String::as_str).collect::<Vec<_>>().join(", ");
-    HeaderValue::try_from(text).ok().filter(|value| !value.is_empty())
+    HeaderValue::from_bytes(text.as_bytes()).ok().filter(|value| !value.is_empty())
 }
 
 /// `*` in a host stands for any number of labels.

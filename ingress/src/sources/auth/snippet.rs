@@ -1,6 +1,6 @@
 //! Reads an `auth-snippet` that consists of `proxy_set_header` directives. Pure.
 
-use http::header::{CONTENT_LENGTH, HOST, HeaderName};
+use http::header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue};
 
 use crate::model::auth::external::HeaderSource;
 use crate::model::header_names::is_framing;
@@ -54,7 +54,7 @@ fn source(value: &str) -> Option<HeaderSource> {
         return name.replace('_', "-").parse().ok().map(HeaderSource::Header);
     }
     if !value.contains('$') {
-        return value.parse().ok().map(HeaderSource::Fixed);
+        return HeaderValue::from_bytes(value.as_bytes()).ok().map(HeaderSource::Fixed);
     }
     // A template would percent-encode these, and nginx does not.
     let others = value.replace("${", "$").replace("$http_host", "");

@@ -131,7 +131,7 @@ fn edit(edits: &mut HeaderEdits, spec: &HeaderModifier) -> Result<(), Unsupporte
 }
 
 fn value(text: &str) -> Result<HeaderValue, Unsupported> {
-    HeaderValue::try_from(text).map_err(|_| Unsupported(text.into(), "header value"))
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| Unsupported(text.into(), "header value"))
 }
 
 fn path_change(spec: &PathModifier) -> Result<PathChange, Unsupported> {

@@ -135,7 +135,7 @@ impl Remote {
 
     async fn request(&self, host: &str, ca_pem: String) -> Result<Certificate, RequestError> {
         let _permit = self.permits.acquire().await?;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let csr = CertificateParams::default().serialize_request(&key)?.der().to_vec();
         let cert_pem = (self.signer)(host.to_owned(), csr).await?;
         Ok(Certificate {

@@ -95,9 +95,7 @@ fn issue(ca: &Ca, name: &str) -> Identity {
 }
 
 fn pod(identity: &Identity, ca: &Ca) -> Value {
-    let test = std::env::current_exe().expect("the test's own path");
-    let program = test.ancestors().nth(2).expect("target/PROFILE").join("examples/echo");
-    assert!(program.is_file(), "build it first: cargo build --workspace --all-targets");
+    let program = skiff_e2e::cluster::built_program("examples/echo");
     let paths = [("lib", "/lib"), ("lib64", "/lib64"), ("echo", program.to_str().expect("UTF-8"))];
     let env = [("CERT", &identity.cert_pem), ("KEY", &identity.key_pem), ("CA", &ca.pem())];
     let volumes = paths.map(|(name, path)| json!({"name": name, "hostPath": {"path": path}}));
