@@ -14,7 +14,7 @@ from typing import Any
 
 Json = dict[str, Any]
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 CRATES = ("skiff_client", "skiff_proto", "skiff_kit")
 # Everything public in these modules is recorded, along with every type and trait that it names.
 ROOTS = ("skiff_client::", "skiff_proto::resource::", "skiff_proto::status::reason::")
@@ -107,7 +107,7 @@ class Api:
         for name in CRATES:
             crate = json.loads((directory / f"{name}.json").read_text())
             if crate["format_version"] != FORMAT_VERSION:
-                raise UnsupportedError(f"rustdoc's format {crate['format_version']}: use Rust 1.95, or adapt this script")
+                raise UnsupportedError(f"rustdoc's format {crate['format_version']}: use Rust 1.100, or adapt this script")
             root = Item(crate, crate["index"][str(crate["root"])])
             self.add_module(root, name)
         for paths in self.paths.values():
