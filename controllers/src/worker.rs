@@ -185,8 +185,8 @@ async fn work<R: Reconcile>(workers: &Workers<R>, rechecks: &Timers<R::Key>, key
     };
     let steps = Steps::subscribe();
     let span = tracing::info_span!("reconcile", controller = %name, object = %key);
-    let outcome = panics::caught(work).instrument(span).await;
-    match judge(name, &key, outcome) {
+    let outcome = panics::caught(work).instrument(span.clone()).await;
+    match span.in_scope(|| judge(name, &key, outcome)) {
         Next::Done { recheck } => {
             // A delay that was computed before a step of the clock may be wrong.
             let is_outdated = steps.is_pending();

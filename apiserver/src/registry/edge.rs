@@ -70,13 +70,23 @@ async fn request<T>(
 ) -> Result<T> {
     let work = async {
         panics::drill("apiserver", About(target));
-        work.await
+        let result = work.await;
+        log_result(result.as_ref().err());
+        result
     };
     let span = tracing::info_span!("request", verb = %verb, object = %About(target));
     panics::caught(work)
         .instrument(span)
         .await
         .unwrap_or_else(|panicked| Err(failed(verb, target, &panicked)))
+}
+
+/// The message of a failure is left out, because it may quote a Secret.
+fn log_result(failure: Option<&Status>) {
+    match failure {
+        None => tracing::debug!("request succeeded"),
+        Some(status) => tracing::debug!(code = status.code, "request failed"),
+    }
 }
 
 /// An answer that goes on. After a panic it ends with the failure.

@@ -21,6 +21,7 @@ use skiff_proto::Timestamp;
 use skiff_proto::schedule::Schedule;
 use skiff_store::Store;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tracing::Instrument;
 
 use super::deadline::{self, Task};
 use super::{MAX_WAIT_SECONDS, Reload, now, plan};
@@ -234,7 +235,9 @@ pub fn run(settings: Settings, store: Arc<Store>, api: Arc<dyn Api>) -> BoxFutur
             let time = Timestamp::from_unix(slot)
                 .map(|time| time.to_string().replace(':', ""))
                 .unwrap_or_default();
-            let outcome = start(&settings, slot, format!("scheduled_{time}_{cluster_id:x}")).await;
+            let name = format!("scheduled_{time}_{cluster_id:x}");
+            let span = tracing::info_span!("backup", object = %name);
+            let outcome = start(&settings, slot, name).instrument(span.clone()).await;
             let outcome = outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
             (current.last_run, current.has_failed) = (now(), !matches!(outcome, Outcome::Saved(_)));
             current.last_success = if current.has_failed { current.last_success } else { now() };
@@ -246,7 +249,7 @@ pub fn run(settings: Settings, store: Arc<Store>, api: Arc<dyn Api>) -> BoxFutur
                 (current.done, not_before) = (slot, 0);
             }
             *state.lock() = current;
-            report(&*api, &recorder, &settings.node, &outcome).await;
+            report(&*api, &recorder, &settings.node, &outcome).instrument(span).await;
         }
     })
 }

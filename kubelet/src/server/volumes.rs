@@ -78,6 +78,7 @@ impl VolumeEndpoint {
     }
 
     async fn dispatch(self: Arc<Self>, request: Request<'_>, body: Body) -> Outcome {
+        tracing::debug!("request received");
         match request {
             Request::Features => Ok(page(TEXT, Features::current().to_json())),
             Request::Read { volume } => self.read(volume).await,

@@ -26,12 +26,30 @@ pub fn init(default: &str) {
         .with_ansi(stderr().is_terminal());
     // A second call, as tests make it, changes nothing.
     let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
+    let is_invalid =
+        |text: &String| !text.is_empty() && (!has_level(text) || parse_filter(text).is_none());
+    if let Some(value) = variable("SKIFF_LOG").filter(is_invalid) {
+        tracing::warn!(
+            value,
+            "SKIFF_LOG should be a filter such as debug or info,skiff_kubelet=debug"
+        );
+    }
 }
 
 /// The filters to try, in order.
 fn candidates(skiff_log: Option<String>, rust_log: Option<String>, default: &str) -> Vec<String> {
+    // A misspelled level is the name of a module, and would hide all lines.
+    let skiff_log = skiff_log
+        .map(|text| if has_level(&text) { text } else { with_more_detail(default, &text) });
     let rust_log = rust_log.map(|text| with_more_detail(default, &text));
     [skiff_log, rust_log, Some(default.to_owned())].into_iter().flatten().collect()
+}
+
+fn has_level(filter: &str) -> bool {
+    filter
+        .split([',', '='])
+        .map(str::trim)
+        .any(|word| !word.is_empty() && word.parse::<LevelFilter>().is_ok())
 }
 
 /// `default` and the directives of `rust_log` that select more lines. That variable is often set
@@ -49,7 +67,8 @@ fn with_more_detail(default: &str, rust_log: &str) -> String {
 /// A filter for spans has to look at every event of its level, so it is used only if `text` needs it.
 fn parse_filter(text: &str) -> Option<Box<dyn Layer<Registry> + Send + Sync>> {
     if text.contains('[') {
-        Some(EnvFilter::builder().with_regex(false).parse(text).ok()?.boxed())
+        // Without regular expressions, `shop/web-2` would also select `shop/web`.
+        Some(EnvFilter::builder().parse(text.replace('.', r"\.")).ok()?.boxed())
     } else {
         Some(text.parse::<Targets>().ok()?.boxed())
     }
@@ -98,7 +117,7 @@ mod tests {
             .with(parse_filter(filter).expect("a filter"))
             .with(lines);
         tracing::subscriber::with_default(subscriber, || {
-            for name in ["shop/web", "shop/web-2"] {
+            for name in ["shop/web", "shop/web.2"] {
                 let _span = tracing::info_span!("pod", object = %name).entered();
                 tracing::debug!("detail");
                 tracing::info!("started");
@@ -118,6 +137,22 @@ mod tests {
         for quieter in ["", "off", "error", "skiff_kit=warn", "[pod]=error"] {
             assert_eq!(with(quieter).matches("started").count(), 2, "{quieter}");
         }
+    }
+
+    #[test]
+    fn a_filter_without_a_level_hides_nothing() {
+        for filter in ["", "warning", "inof,other"] {
+            let log = log_with(&candidates(Some(filter.into()), None, "info")[0]);
+            assert_eq!(log.matches("started").count(), 2, "{filter}");
+        }
+        assert_eq!(log_with(&candidates(Some("warn".into()), None, "info")[0]), "");
+    }
+
+    #[test]
+    fn a_filter_matches_whole_names() {
+        let details =
+            |name: &str| log_with(&format!("[{{object={name}}}]=debug")).matches("detail").count();
+        assert_eq!(["shop/web.2", "shop/web.20", "shop/w.b", "shop"].map(details), [1, 0, 0, 0]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
     match decision {
         Decision::Bind { pod, node } => match bind(api, shared, &pod, &node).await {
             Ok(()) => {
+                tracing::debug!(%node, "pod bound");
                 shared.metrics.scheduled.increment();
                 shared.change(|scheduler, now| scheduler.bound(&pod.uid, now));
                 let message = format!("Successfully assigned {} to {node}", pod.key);

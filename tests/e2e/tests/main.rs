@@ -36,6 +36,7 @@ mod kubeconfig_merge;
 mod kubectl;
 mod loadbalancer;
 mod local_cluster;
+mod log_filters;
 mod machines;
 mod manifests;
 mod metrics;
