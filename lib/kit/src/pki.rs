@@ -143,8 +143,7 @@ impl Ca {
         let (cert_path, key_path) =
             (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
         if !cert_path.exists() {
-            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-                .map_err(|e| fault(name, e))?;
+            let key = new_key(name)?;
             let params = ca_params(name, SystemTime::now());
             let cert = params.self_signed(&key).map_err(|e| fault(name, e))?;
             // The key first: a certificate without its key would be taken for a whole CA.
@@ -177,8 +176,7 @@ impl Ca {
 
     /// Makes the authority that is to take this one's place.
     pub fn successor(&self, name: &str, now: SystemTime) -> Result<Successor, PkiError> {
-        let key =
-            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))?;
+        let key = new_key(name)?;
         let mut params = ca_params(name, now);
         let own = params.self_signed(&key).map_err(|e| fault(name, e))?;
         params.use_authority_key_identifier_extension = true;
@@ -206,8 +204,7 @@ impl Ca {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         valid_for(&mut params, lifetime, now);
-        let key =
-            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))?;
+        let key = new_key(name)?;
         let cert = params.signed_by(&key, &self.issuer).map_err(|e| fault(name, e))?;
         Ok(Identity { cert_pem: self.with_chain(&cert.pem()), key_pem: key.serialize_pem() })
     }
@@ -294,8 +291,7 @@ fn finish_exchange(dir: &Path, name: &str) -> Result<(), PkiError> {
 pub fn load_or_create_key(dir: &Path, name: &str) -> Result<String, PkiError> {
     let path = dir.join(format!("{name}.key"));
     if !path.exists() {
-        let key =
-            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))?;
+        let key = new_key(name)?;
         write_private(&path, key.serialize_pem().as_bytes())?;
     }
     read(&path)
@@ -440,6 +436,11 @@ pub fn write_private(path: &Path, content: &[u8]) -> Result<(), PkiError> {
     file::create_dir_all(file::parent(path))
         .and_then(|()| file::replace(path, content, 0o600, Survives::PowerCut))
         .map_err(|source| PkiError::Io { operation: "write", path: path.into(), source })
+}
+
+/// rcgen's default is P-384, which makes each handshake slower.
+fn new_key(name: &str) -> Result<KeyPair, PkiError> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|e| fault(name, e))
 }
 
 #[cfg(test)]

@@ -50,10 +50,7 @@ pub fn client_with_dialer<B: Body<Data = Bytes> + Send>(
 ) -> Client<B> {
     crate::tls::install_provider();
     let tls = tls.unwrap_or_else(|| {
-        let builder = ClientConfig::builder_with_provider(crate::tls::provider())
-            .with_safe_default_protocol_versions();
-        let builder = builder.expect("the provider supports the default versions");
-        builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth()
+        ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
     });
     let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
     legacy::Client::builder(TokioExecutor::new()).build(https.wrap_connector(dialer))

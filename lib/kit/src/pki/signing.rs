@@ -43,8 +43,7 @@ impl Key {
     pub fn load_or_create(path: &Path) -> Result<Self, PkiError> {
         let name = path.display().to_string();
         if !path.exists() {
-            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-                .map_err(|e| fault(&name, e))?;
+            let key = super::new_key(&name)?;
             write_private(path, key.serialize_pem().as_bytes())?;
         }
         let pem = read(path)?;
