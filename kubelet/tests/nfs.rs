@@ -189,12 +189,16 @@ struct Node(&'static str);
 impl Node {
     fn new(name: &'static str, number: u8) -> Self {
         netns::add(name);
-        ip(&format!("link add {name} type veth peer name eth0 netns {name}"));
+        let gateway = format!("02:00:00:00:00:{number:02x}");
+        ip(&format!("link add {name} address {gateway} type veth peer name eth0 netns {name}"));
         ip(&format!("addr add 10.9.{number}.1/24 dev {name}"));
         ip(&format!("link set {name} up"));
         ip(&format!("-n {name} addr add 10.9.{number}.2/24 dev eth0"));
         ip(&format!("-n {name} link set eth0 up"));
         ip(&format!("-n {name} route add default via 10.9.{number}.1"));
+        // An ARP lookup that starts while the link is down can expire just after it is up again.
+        // The kernel would then fail a new mount with "No route to host".
+        ip(&format!("-n {name} neigh add 10.9.{number}.1 lladdr {gateway} dev eth0 nud permanent"));
         let_in(&format!("10.9.{number}.2"));
         Self(name)
     }
