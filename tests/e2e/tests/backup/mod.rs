@@ -1,6 +1,7 @@
 //! `skiff backup` with real containers.
 
 mod consistency;
+mod logs;
 mod parts;
 mod release_check;
 mod tenants;
