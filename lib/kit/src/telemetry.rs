@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::io::{IsTerminal, stderr};
 
 use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -66,12 +66,43 @@ fn with_more_detail(default: &str, rust_log: &str) -> String {
 
 /// A filter for spans has to look at every event of its level, so it is used only if `text` needs it.
 fn parse_filter(text: &str) -> Option<Box<dyn Layer<Registry> + Send + Sync>> {
-    if text.contains('[') {
-        // Without regular expressions, `shop/web-2` would also select `shop/web`.
-        Some(EnvFilter::builder().parse(text.replace('.', r"\.")).ok()?.boxed())
-    } else {
-        Some(text.parse::<Targets>().ok()?.boxed())
+    if !text.contains('[') {
+        return Some(text.parse::<Targets>().ok()?.boxed());
     }
+    let directives = Vec::from_iter(text.split(',').map(with_exact_value));
+    let spans = EnvFilter::builder().parse(directives.join(",")).ok()?;
+
+    // A directive for a span also selects the lines of every library that is called in it.
+    let mut modules = Targets::new();
+    for directive in text.split(',').filter(|part| !part.is_empty() && !part.contains('[')) {
+        let parsed: Targets = directive.parse().ok()?;
+        if let Some(level) = parsed.default_level() {
+            modules = modules.with_default(level);
+        }
+        modules = modules.with_targets(parsed);
+    }
+    let without_libraries = filter_fn(move |line| {
+        line.target().starts_with("skiff") || modules.would_enable(line.target(), line.level())
+    });
+    Some(spans.and_then(without_libraries).boxed())
+}
+
+/// Makes the value in `[span{field=value}]=level` match only itself.
+///
+/// `EnvFilter` reads it as a number, or as a regular expression that may match the end of a name.
+/// Its mode without regular expressions is no help, because there `shop/web-2` selects `shop/web`.
+fn with_exact_value(directive: &str) -> String {
+    let Some((span, rest)) = directive.split_once('{') else { return directive.to_owned() };
+    let Some((field, level)) = rest.split_once('}') else { return directive.to_owned() };
+    let Some((name, value)) = field.split_once('=') else { return directive.to_owned() };
+    let mut pattern = String::from("^");
+    for character in value.chars() {
+        if r"\.+*?()|[]{^$".contains(character) {
+            pattern.push('\\');
+        }
+        pattern.push(character);
+    }
+    format!("{span}{{{name}={pattern}}}{level}")
 }
 
 /// Formats the message and the fields of events and spans so that user text in them cannot start
@@ -110,6 +141,10 @@ mod tests {
     use super::*;
 
     fn log_with(filter: &str) -> String {
+        log_of(&["shop/web", "shop/web.2"], filter)
+    }
+
+    fn log_of(objects: &[&str], filter: &str) -> String {
         let file = Arc::new(tempfile::tempfile().expect("a file"));
         let lines =
             fmt::layer().fmt_fields(EscapedFields).with_writer(file.clone()).with_ansi(false);
@@ -117,10 +152,12 @@ mod tests {
             .with(parse_filter(filter).expect("a filter"))
             .with(lines);
         tracing::subscriber::with_default(subscriber, || {
-            for name in ["shop/web", "shop/web.2"] {
+            for name in objects {
                 let _span = tracing::info_span!("pod", object = %name).entered();
                 tracing::debug!("detail");
                 tracing::info!("started");
+                tracing::debug!(target: "tower::buffer", "polled");
+                tracing::info!(target: "tower::buffer", "connected");
             }
         });
         let mut text = String::new();
@@ -153,6 +190,40 @@ mod tests {
         let details =
             |name: &str| log_with(&format!("[{{object={name}}}]=debug")).matches("detail").count();
         assert_eq!(["shop/web.2", "shop/web.20", "shop/w.b", "shop"].map(details), [1, 0, 0, 0]);
+    }
+
+    #[test]
+    fn a_filter_selects_one_of_several_similar_names() {
+        let names = [
+            "shop/web",
+            "shop/web-2",
+            "workshop/web",
+            "pods/shop/web",
+            "claim shop/web",
+            "web",
+            "1",
+            "1e3",
+            "true",
+            "clusterroles/a+b(c",
+        ];
+        for name in names {
+            let log = log_of(&names, &format!("info,[{{object={name}}}]=debug"));
+            let details = Vec::from_iter(log.lines().filter(|line| line.contains("detail")));
+            let span = format!("{{object={name}}}");
+            assert!(matches!(details[..], [only] if only.contains(&span)), "{name}: {details:#?}");
+        }
+    }
+
+    #[test]
+    fn a_filter_for_an_object_leaves_the_levels_of_libraries_alone() {
+        let counts = |modules: &str| {
+            let log = log_of(&["shop/web"], &format!("{modules}[{{object=shop/web}}]=debug"));
+            ["detail", "polled", "connected"].map(|line| log.matches(line).count())
+        };
+        assert_eq!(counts("info,"), [1, 0, 1]);
+        assert_eq!(counts("info,tower=debug,"), [1, 1, 1]);
+        assert_eq!(counts("info,tower=error,skiff_kit=warn,"), [1, 0, 0]);
+        assert_eq!(counts(""), [1, 0, 0]);
     }
 
     #[test]
