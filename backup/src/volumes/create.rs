@@ -42,7 +42,6 @@ pub fn create(
     request: &CreateRequest,
     progress: &Progress,
 ) -> Result<Summary, BackupError> {
-    let _span = tracing::info_span!("backup", object = %request.name).entered();
     if matches!(place, Place { target: Target::Bucket(_), passphrase: None, .. }) {
         return Err(SnapshotError::UploadNotEncrypted.into());
     }
