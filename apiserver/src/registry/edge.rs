@@ -74,7 +74,9 @@ async fn request<T>(
         log_result(result.as_ref().err());
         result
     };
-    let span = tracing::info_span!("request", verb = %verb, object = %About(target));
+    // An enabled span formats its fields even if nothing is logged, so this one is off by default.
+    // A line that a request logs at a higher level must name its object itself.
+    let span = tracing::debug_span!("request", verb = %verb, object = %About(target));
     panics::caught(work)
         .instrument(span)
         .await

@@ -230,7 +230,10 @@ fn apply_failure_policy(
     if !ignores_failures(webhook, request) {
         return Err(Status::internal(format!("failed calling webhook {name:?}: {failure}")));
     }
-    tracing::warn!(webhook = name, error = failure.to_string(), "ignoring a failed webhook call");
+    let path = [&request.resource.plural, request.namespace, request.name, request.subresource];
+    let object = Vec::from_iter(path.into_iter().filter(|part| !part.is_empty())).join("/");
+    let error = failure.to_string();
+    tracing::warn!(webhook = name, %object, error, "ignoring a failed webhook call");
     request.context.annotate(&format!("failed-open.{annotation}"), || name.clone());
     Ok(())
 }
