@@ -18,6 +18,7 @@
 #
 #   SKIFF_PACKAGE=FILE.deb     installs that package instead of a binary
 #   SKIFF_WAIT=SECONDS         how long to wait for the service to be ready: 300 by default, 0 for not at all
+#   SKIFF_SKIP_START=1         installs the service without starting it, as before a restore
 #   HTTPS_PROXY, HTTP_PROXY, NO_PROXY    are passed on to the service
 set -euo pipefail
 
@@ -180,7 +181,9 @@ proxy_variables() {
 start() { # ROLE SECONDS
     local verb=start problem
     [ "$changed" = no ] || verb=restart
-    if [ "$2" -eq 0 ]; then
+    if [ "${SKIFF_SKIP_START:-}" = 1 ]; then
+        echo "skiff $1 is installed, and was not started. To start it: systemctl start skiff"
+    elif [ "$2" -eq 0 ]; then
         systemctl --no-block "$verb" skiff.service
         echo "skiff $1 is starting. See: systemctl status skiff, journalctl -u skiff"
     elif timeout --foreground "$2" systemctl "$verb" skiff.service; then

@@ -54,6 +54,14 @@ impl Default for FlowLimits {
     }
 }
 
+/// Returns the text of each manifest by its path.
+pub type ReadManifests = Arc<
+    dyn Fn() -> futures_util::future::BoxFuture<'static, std::io::Result<ManifestFiles>>
+        + Send
+        + Sync,
+>;
+pub type ManifestFiles = std::collections::BTreeMap<String, String>;
+
 #[derive(Clone)]
 pub struct Config {
     /// Where cluster IPs come from; a Service that says nothing of families has the first.
@@ -68,6 +76,8 @@ pub struct Config {
     pub servers: Option<watch::Receiver<Vec<SocketAddr>>>,
     /// Whether a majority of the store's members is in touch; without it, stale reads get no warning.
     pub has_majority: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// This server's manifests directory, which another server reads for a backup.
+    pub manifests: Option<ReadManifests>,
     /// Further checks of `/readyz`.
     pub readiness: Vec<ReadinessCheck>,
     /// The sockets of this process, with whose they are (`the API server`): no Service takes them.
@@ -135,6 +145,7 @@ impl Default for Config {
             advertise: None,
             servers: None,
             has_majority: None,
+            manifests: None,
             readiness: Vec::new(),
             sockets: Vec::new(),
             cluster_dns: Vec::new(),

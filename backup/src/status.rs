@@ -48,7 +48,7 @@ pub enum Job {
 pub struct Entry {
     pub kind: Kind,
     pub node: String,
-    /// The store's cluster ID in hexadecimal. Servers remove the entries of other IDs, which a restore brings along.
+    /// The [cluster ID](crate::identity) in hexadecimal. Servers remove the entries of other IDs, which a restore brings along.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
     /// RFC 3339.
@@ -158,14 +158,23 @@ pub(crate) async fn update_data(
     api: &dyn Api,
     change: &(dyn Fn(&mut BTreeMap<String, String>) + Sync),
 ) -> Result<(), Status> {
+    update_config_map(api, NAME, change).await
+}
+
+/// For a ConfigMap in [`NAMESPACE`], which it creates if `change` adds a key.
+pub(crate) async fn update_config_map(
+    api: &dyn Api,
+    name: &str,
+    change: &(dyn Fn(&mut BTreeMap<String, String>) + Sync),
+) -> Result<(), Status> {
     let attempts = async {
         for _ in 0..MAX_CONFLICTS {
-            match try_update(api, change).await {
+            match try_update(api, name, change).await {
                 Err(status) if status.is_conflict() || status.is_already_exists() => {}
                 result => return result,
             }
         }
-        Err(Status::modified(&resource::CONFIG_MAPS, NAME))
+        Err(Status::modified(&resource::CONFIG_MAPS, name))
     };
     let result = tokio::time::timeout(TIMEOUT, attempts).await;
     result.unwrap_or_else(|_| Err(Status::unavailable("the API server did not respond")))
@@ -173,15 +182,16 @@ pub(crate) async fn update_data(
 
 async fn try_update(
     api: &dyn Api,
+    name: &str,
     change: &(dyn Fn(&mut BTreeMap<String, String>) + Sync),
 ) -> Result<(), Status> {
-    let target = skiff_client::Target::one(&resource::CONFIG_MAPS, NAMESPACE, NAME);
+    let target = skiff_client::Target::one(&resource::CONFIG_MAPS, NAMESPACE, name);
     let mut object: Value = match api.get(&target).await {
         Ok(object) => serde_json::from_slice(&object.json.bytes()).map_err(Status::internal)?,
         Err(status) if status.is_not_found() => json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": {"namespace": NAMESPACE, "name": NAME},
+            "metadata": {"namespace": NAMESPACE, "name": name},
         }),
         Err(status) => return Err(status),
     };

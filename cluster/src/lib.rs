@@ -23,6 +23,7 @@ pub mod privacy;
 pub mod ranges;
 mod record;
 pub mod restore;
+pub mod saved_settings;
 pub mod server_conditions;
 pub mod settings;
 pub mod startup;

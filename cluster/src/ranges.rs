@@ -9,21 +9,32 @@ use skiff_kit::cidr::Ranges;
 use skiff_proto::model::{Node, Service};
 use skiff_proto::{Model, resource};
 
+use crate::saved_settings::SavedSettings;
+use crate::settings::ServerSettings;
+
 /// Refuses ranges that this cluster was not made with. What cannot be read now says nothing, and neither do other nodes:
 /// whoever may write them could keep the server from starting.
 /// `cluster_cidr` is `None` unless this server assigns the pod CIDR of its own node.
+/// Settings that pass are saved for the next start and for snapshots.
 pub async fn check(
     api: &dyn Api,
-    node_name: &str,
+    settings: &ServerSettings,
     service_cidr: Ranges,
     cluster_cidr: Option<Ranges>,
 ) -> anyhow::Result<()> {
+    let ServerSettings { node_name, data_dir, .. } = settings;
+    let previous = SavedSettings::load(data_dir).unwrap_or_default().cluster;
+    let with_original = |key: &str, why: String| match previous.get(key) {
+        Some(original) => format!("{why}, {original}"),
+        None => why,
+    };
     let (service, node) = tokio::join!(
         read::<Service>(api, Target::one(&resource::SERVICES, "default", "kubernetes")),
         read::<Node>(api, Target::one(&resource::NODES, "", node_name)),
     );
     let services = service.spec.cluster_ips;
     let why = outside("--service-cidr", &service_cidr, &services, "Service default/kubernetes has")
+        .map(|why| with_original("service-cidr", why))
         .or_else(|| {
             outside(
                 "--cluster-cidr",
@@ -31,8 +42,16 @@ pub async fn check(
                 &node.spec.pod_cidrs,
                 "this node has the pod CIDR",
             )
+            .map(|why| with_original("cluster-cidr", why))
         });
     ensure!(why.is_none(), why.unwrap_or_default());
+    if !settings.external_datastore
+        && let Err(error) = settings.saved.save(data_dir)
+    {
+        tracing::warn!(
+            "snapshots lack this server's current settings until its next start: {error}"
+        );
+    }
     Ok(())
 }
 

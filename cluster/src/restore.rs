@@ -10,6 +10,7 @@ use skiff_store::{Config, Identity, OpenError, RestoreOptions, SnapshotStatus, S
 
 use crate::epoch;
 use crate::record::{Record, keys_marker};
+use crate::saved_settings::{self, SavedSettings};
 
 /// The server issues this one again. Its name must not become the name of the restored node.
 const KUBELET_CERTIFICATE: &str = "kubelet.crt";
@@ -22,6 +23,8 @@ pub struct Request<'a> {
     pub store: Config,
     /// The files for the `tls` directory beside the store's. `None` restores only the store.
     pub tls_files: Option<&'a [Kept]>,
+    /// What the restored server starts with.
+    pub settings: Option<&'a SavedSettings>,
     /// Replaces the default advance of the revision.
     pub bump_revision: Option<u64>,
     pub mark_compacted: bool,
@@ -85,7 +88,8 @@ pub fn restore(request: Request<'_>) -> Result<Identity, RestoreError> {
 }
 
 fn write(request: Request<'_>, data_dir: &Path) -> Result<Identity, RestoreError> {
-    let Request { snapshot, status, mut store, tls_files, bump_revision, mark_compacted } = request;
+    let Request { snapshot, status, mut store, tls_files, settings, bump_revision, mark_compacted } =
+        request;
     let revision = status.revision.unsigned_abs();
     let is_in_data_dir = store.data_dir.ends_with("store");
     let record = Record::load(data_dir).filter(|_| is_in_data_dir);
@@ -109,6 +113,10 @@ fn write(request: Request<'_>, data_dir: &Path) -> Result<Identity, RestoreError
     if has_ca {
         // First, so that an interrupted restore does not start with new CAs.
         write_private(&keys_marker(data_dir), b"")?;
+    }
+    if let Some(settings) = settings {
+        saved_settings::write_restored(data_dir, &settings.cluster)?;
+        settings.save(data_dir)?;
     }
     let identity = Store::restore_with(snapshot, &store, options)?;
     for file in tls_files.unwrap_or_default() {

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::saved_settings::SavedSettings;
+
 /// The files in `<data-dir>/tls` that are the same on all servers. Each key precedes its certificate.
 pub const SHARED_FILES: [&str; 5] =
     ["cluster-ca.key", "cluster-ca.crt", "store-ca.key", "store-ca.crt", "service-account.key"];
@@ -25,6 +27,7 @@ pub struct ServerSettings {
     pub external_datastore: bool,
     /// The flags that joining machines copy, by name.
     pub shared: BTreeMap<String, String>,
+    pub saved: SavedSettings,
 }
 
 impl ServerSettings {
@@ -57,6 +60,7 @@ impl ServerSettings {
             signing_duration: Duration::from_secs(3600),
             external_datastore: false,
             shared: BTreeMap::new(),
+            saved: SavedSettings::default(),
         }
     }
 }

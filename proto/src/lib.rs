@@ -3,6 +3,7 @@
 //! Nothing here does I/O, reads a clock or knows tokio.
 
 pub mod allocation;
+pub mod copies;
 pub mod csi;
 pub mod duration;
 pub mod endpoints;
@@ -24,6 +25,7 @@ pub mod placement;
 pub mod policy_rules;
 pub mod quantity;
 pub mod quota;
+pub mod recreate;
 pub mod reserved_names;
 pub mod resolv_conf;
 pub mod resource;

@@ -80,7 +80,11 @@ pub struct Location<'a> {
 impl<'a> Location<'a> {
     /// `None` if the volume's handle is invalid.
     pub fn of(volume: &'a PersistentVolume) -> Option<Self> {
-        let handle = &*volume.spec.csi.as_ref()?.volume_handle;
+        Self::parse(&volume.spec.csi.as_ref()?.volume_handle)
+    }
+
+    /// `None` if the handle is invalid.
+    pub fn parse(handle: &'a str) -> Option<Self> {
         let location = match handle.rsplit_once('/') {
             None => Self { node_path: None, name: handle },
             Some((dir, name)) => {
@@ -212,6 +216,12 @@ pub struct TrashEntry {
     /// A move left these files, and the volume is on another node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moved: bool,
+    /// The newest modification time of its files. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub modified: Option<Timestamp>,
+    /// It was a directory that no volume used, and not a deleted volume, so it neither expires nor is erased for space.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pinned: bool,
 }
 
 impl TrashEntry {

@@ -34,7 +34,7 @@ pub enum Command {
     Snapshot(skiff_admin::snapshot::SnapshotArgs),
     /// Back up the cluster with its local volumes, or restore them
     Backup(skiff_admin::backup::BackupArgs),
-    /// Move local volumes, or list, undelete and purge deleted ones
+    /// Move local volumes, list the copies of their data, or undelete and purge deleted ones
     Volume(skiff_admin::volume::VolumeArgs),
     /// Show the health of servers and nodes, even without quorum
     Status(skiff_admin::status::StatusArgs),
@@ -68,8 +68,14 @@ pub enum Command {
 impl Command {
     /// True if its output differs in a local cluster.
     pub fn gives_advice(&self) -> bool {
-        use skiff_cli::Verb::{Trace, Why};
-        matches!(self, Self::Status(_) | Self::Cert(_) | Self::Verb(Why(_) | Trace(_)))
+        use skiff_cli::Verb::{History, Trace, Why};
+        matches!(
+            self,
+            Self::Status(_)
+                | Self::Cert(_)
+                | Self::Volume(_)
+                | Self::Verb(Why(_) | Trace(_) | History(_))
+        )
     }
 
     /// True if the only API server that it calls is the one in the kubeconfig.

@@ -64,7 +64,13 @@ pub const USAGES: &[Usage] = &[
     Usage::changes(&["token create", "token delete"])
         .using(&[SELECTION, TLS, TOKENS, IMPERSONATION])
         .tolerating(&[NAMESPACE]),
-    Usage::reads(&["volume trash"]).using(&[SELECTION, NAMESPACE, TLS, TOKENS, IMPERSONATION]),
+    Usage::reads(&["volume trash", "volume copies"]).using(&[
+        SELECTION,
+        NAMESPACE,
+        TLS,
+        TOKENS,
+        IMPERSONATION,
+    ]),
     Usage::changes(&["volume move", "volume undelete", "volume purge"]).using(&[
         SELECTION,
         NAMESPACE,

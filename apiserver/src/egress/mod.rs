@@ -4,6 +4,7 @@
 pub mod aggregated;
 pub mod backend;
 mod csi;
+mod inventory;
 mod kubelet;
 mod node_images;
 mod node_page;

@@ -22,7 +22,7 @@ const LAST_LOG_LINES: i64 = 200;
 const LAST_LOG_BYTES: i64 = 64 << 10;
 
 /// The others have no kubelet that could respond.
-fn is_reachable(node: &Node) -> bool {
+pub(super) fn is_reachable(node: &Node) -> bool {
     let mut conditions = node.status.conditions.iter();
     conditions.any(|condition| condition.type_ == "Ready" && condition.status != "Unknown")
         && !node.metadata.labels.contains_key(SIMULATED)

@@ -1,7 +1,8 @@
 //! Decides whether a write is recorded, and what its record has. Pure.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_proto::model::{Change, EndedContainer, EndedPod, name_stem, workload};
+use skiff_proto::recreate;
 use skiff_proto::resource::{PODS, SECRETS};
 
 use super::diff::{MAX_VALUE_BYTES, diff, shorten, without_ignored};
@@ -124,23 +125,17 @@ pub fn plan(
     })
 }
 
-/// What creates the object again.
+/// The object as it was, from which `recreate::manifest` can create it again.
 fn manifest(object: &Value) -> Option<Value> {
     if controller(object).is_some() {
         return None;
     }
-    let fields =
-        object.as_object()?.iter().filter(|(key, _)| *key != "status" && *key != "metadata");
-    let mut manifest: Value = fields.map(|(key, value)| (key.clone(), value.clone())).collect();
-    let metadata = &object["metadata"];
-    manifest["metadata"] = json!({});
-    for key in ["name", "namespace", "labels"] {
-        if let Some(value) = metadata.get(key) {
-            manifest["metadata"][key] = value.clone();
-        }
-    }
-    if let Some(annotations) = without_ignored(&metadata["annotations"]) {
-        manifest["metadata"]["annotations"] = annotations;
+    let mut manifest = object.clone();
+    recreate::remove_server_metadata(&mut manifest);
+    recreate::retain(&mut manifest, "", |key| key != "status");
+    match without_ignored(&object["metadata"]["annotations"]) {
+        Some(annotations) => manifest["metadata"]["annotations"] = annotations,
+        None => recreate::retain(&mut manifest, "/metadata", |key| key != "annotations"),
     }
     (manifest.to_string().len() <= MAX_VALUE_BYTES).then_some(manifest)
 }

@@ -337,6 +337,9 @@ impl Api for Caller {
         match &*target.subresource {
             "history" => return Box::pin(self.history(target)).await,
             "lastlog" if target.resource == PODS => return Box::pin(self.last_log(target)).await,
+            skiff_proto::copies::SUBRESOURCE if target.resource == NAMESPACES => {
+                return Box::pin(self.copies(target)).await;
+            }
             other if target.resource == NAMESPACES && records::SUBRESOURCES.contains(&other) => {
                 return Box::pin(self.records(target)).await;
             }

@@ -9,6 +9,7 @@ mod apply;
 pub mod audited;
 mod caller;
 mod connect;
+mod copies;
 mod create;
 mod delete;
 mod discovery;

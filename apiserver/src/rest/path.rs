@@ -27,8 +27,8 @@ pub enum Level {
 }
 
 /// What `/api/v1/namespaces/NAME/...` may end with and still be about the namespace itself.
-const OF_NAMESPACES: [&str; 6] =
-    ["status", "finalize", "history", "connections", "usage", "volumes"];
+const OF_NAMESPACES: [&str; 7] =
+    ["status", "finalize", "history", "connections", "usage", "volumes", "copies"];
 
 impl Path {
     pub fn parse(path: &str) -> Self {

@@ -10,11 +10,13 @@ use http::{Response, StatusCode};
 use serde_json::json;
 use skiff_kit::metrics::Page;
 use skiff_proto::Status;
+use skiff_proto::status::reason;
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
 use super::query::Query;
 use super::{Answer, Asked, metrics, not_found, reply};
+use crate::authn::MASTERS;
 use crate::core::Core;
 
 /// What health is about. The store is upstream's `etcd`.
@@ -39,6 +41,7 @@ pub async fn answer(asked: &Asked) -> Answer {
     let parts: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let (page, mut checks) = match parts.as_slice() {
         ["version"] => return Ok(version(&asked.core)),
+        ["skiff", "manifests"] => return manifests(asked).await,
         ["metrics"] => return Ok(reply::text(StatusCode::OK, metrics::text(&asked.core))),
         ["metrics", "slis"] => return Ok(reply::text(StatusCode::OK, slis(&asked.core).await)),
         ["openid", "v1", "jwks"] => {
@@ -74,6 +77,17 @@ pub async fn answer(asked: &Asked) -> Answer {
         };
     }
     Ok(reply::text(code, text + &summary))
+}
+
+/// Manifests can contain Secrets, so a role that may read every path is not enough.
+async fn manifests(asked: &Asked) -> Answer {
+    if !asked.user.in_group(MASTERS) {
+        let message = format!("only the group {MASTERS} may read the manifests directory");
+        return Err(Status::new(reason::FORBIDDEN, message));
+    }
+    let read = asked.core.config().manifests.as_ref().ok_or_else(not_found)?;
+    let files = read().await.map_err(Status::internal)?;
+    Ok(reply::whole(StatusCode::OK, "application/json", json!(files).to_string()))
 }
 
 fn startup_checks() -> impl Iterator<Item = Check> {

@@ -25,18 +25,20 @@ use tracing::Instrument;
 
 use super::deadline::{self, Task};
 use super::{MAX_WAIT_SECONDS, Reload, now, plan};
+use crate::identity;
 use crate::report::Line;
 use crate::sealed::Passphrase;
 use crate::snapshot::Source;
 use crate::status::{self, Job};
 use crate::target::Target;
 use crate::volumes::{
-    self, BackupError, CreateRequest, Exclusion, Expiry, Place, Progress, Retention, Timeouts,
-    format_bytes,
+    self, BackupError, Cluster, CreateRequest, Exclusion, Expiry, Place, Progress, Retention,
+    Timeouts, format_bytes,
 };
 
 /// The command that calls [`Run::execute`].
 pub const COMMAND: &str = "run-scheduled";
+const SHARED_ID: &str = "a copy of this cluster makes backups in the same place";
 const MAX_NAMED_LOSSES: usize = 10;
 const STATE_FILE: &str = "backups.json";
 const FIRST_RETRY: Duration = Duration::from_secs(60);
@@ -60,6 +62,7 @@ pub struct Run {
     pub data_dir: PathBuf,
     pub store_endpoint: String,
     name: String,
+    cluster_id: u64,
     node: String,
     target: Target,
     passphrase: Option<Passphrase>,
@@ -75,13 +78,24 @@ pub enum Outcome {
     /// The backup exists, but lacks volumes, or older ones could not be deleted. It is not retried.
     Incomplete(String),
     Failed(String),
+    /// A copy of this cluster makes backups with the same cluster ID. Nothing was saved or deleted.
+    SharedId,
 }
 
 impl Run {
     /// Blocks.
     pub fn execute(self, source: Source, progress: &Progress) -> Outcome {
-        let Self { name, node, exclude, retention, timeouts, .. } = self;
+        let Self { name, cluster_id, node, exclude, retention, timeouts, data_dir, .. } = self;
         let place = Place::new(self.target, self.passphrase);
+        let cluster = match Cluster::connect(&data_dir, progress.interrupt.clone()) {
+            Ok(cluster) => cluster,
+            Err(error) => return Outcome::Failed(error.to_string()),
+        };
+        // `create` reports a place that cannot be read.
+        let is_shared = || place.is_used_by_copy(&cluster, cluster_id).unwrap_or(false);
+        if is_shared() {
+            return Outcome::SharedId;
+        }
         let request = CreateRequest {
             name,
             source,
@@ -93,6 +107,7 @@ impl Run {
         };
         let (name, target) = (&request.name, &place.target);
         let summary = match volumes::create(&place, &request, progress) {
+            Err(BackupError::Exists(..)) if is_shared() => return Outcome::SharedId,
             // Another server has made it, or this one before it was stopped.
             Err(BackupError::Exists(..)) => place.summary(name),
             created => created,
@@ -120,6 +135,9 @@ impl Run {
             problems.extend(describe_last_copies(&expiry, progress));
             place.expire(&expiry.deleted, progress)
         });
+        if let Err(error) = place.update_catalog(&cluster, &request.node, &data_dir) {
+            progress.warn(&format!("the cluster may still list deleted backups: {error}"));
+        }
         let saved = match expired {
             Err(error) if error.io_kind() == Some(ErrorKind::PermissionDenied) => {
                 format!("{saved}. Older backups stay, because the credentials may not delete")
@@ -185,7 +203,6 @@ impl State {
 /// Follows the schedule, and never returns.
 pub fn run(settings: Settings, store: Arc<Store>, api: Arc<dyn Api>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let cluster_id = store.identity().cluster_id;
         let path = settings.data_dir.join(STATE_FILE);
         let stored = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let state =
@@ -231,14 +248,12 @@ pub fn run(settings: Settings, store: Arc<Store>, api: Arc<dyn Api>) -> BoxFutur
                 (state.lock().done, not_before) = (done.min(now()), not_before.min(now()));
                 continue;
             };
-            // Servers with one bucket choose the same name, and so only one of them makes the backup.
-            let time = Timestamp::from_unix(slot)
-                .map(|time| time.to_string().replace(':', ""))
-                .unwrap_or_default();
-            let name = format!("scheduled_{time}_{cluster_id:x}");
-            let span = tracing::info_span!("backup", object = %name);
-            let outcome = start(&settings, slot, name).instrument(span.clone()).await;
-            let outcome = outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
+            let mut cluster_id = identity::refresh(&store, &settings.data_dir).await;
+            let (mut outcome, mut span) = start_in_span(&settings, slot, cluster_id).await;
+            if matches!(outcome, Outcome::SharedId) {
+                cluster_id = identity::renew(&store, &settings.data_dir, SHARED_ID).await;
+                (outcome, span) = start_in_span(&settings, slot, cluster_id).await;
+            }
             (current.last_run, current.has_failed) = (now(), !matches!(outcome, Outcome::Saved(_)));
             current.last_success = if current.has_failed { current.last_success } else { now() };
             if let Outcome::Failed(_) = outcome {
@@ -254,7 +269,27 @@ pub fn run(settings: Settings, store: Arc<Store>, api: Arc<dyn Api>) -> BoxFutur
     })
 }
 
-async fn start(settings: &Settings, slot: i64, name: String) -> io::Result<Outcome> {
+async fn start_in_span(
+    settings: &Settings,
+    slot: i64,
+    cluster_id: u64,
+) -> (Outcome, tracing::Span) {
+    // Servers with one bucket choose the same name, and so only one of them makes the backup.
+    let time = Timestamp::from_unix(slot)
+        .map(|time| time.to_string().replace(':', ""))
+        .unwrap_or_default();
+    let name = format!("scheduled_{time}_{cluster_id:x}");
+    let span = tracing::info_span!("backup", object = %name);
+    let outcome = start(settings, slot, name, cluster_id).instrument(span.clone()).await;
+    (outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())), span)
+}
+
+async fn start(
+    settings: &Settings,
+    slot: i64,
+    name: String,
+    cluster_id: u64,
+) -> io::Result<Outcome> {
     let passphrase = settings.passphrase_file.as_deref().map(Passphrase::read).transpose();
     let mut timeouts = settings.timeouts;
     timeouts.volume.get_or_insert_with(|| plan::volume_timeout(&settings.schedule, slot));
@@ -262,6 +297,7 @@ async fn start(settings: &Settings, slot: i64, name: String) -> io::Result<Outco
         data_dir: settings.data_dir.clone(),
         store_endpoint: settings.store_endpoint.clone(),
         name,
+        cluster_id,
         node: settings.node.clone(),
         target: (settings.target)().map_err(io::Error::other)?,
         passphrase: passphrase.map_err(io::Error::other)?,
@@ -309,6 +345,7 @@ async fn report(api: &dyn Api, recorder: &Recorder, node: &str, outcome: &Outcom
             recorder.warning(&about, "BackupFailed", error);
             Some(error.as_str())
         }
+        Outcome::SharedId => Some(SHARED_ID),
     };
     let mut backoff = Backoff::new(Duration::from_secs(1), FIRST_RETRY);
     while let Err(status) = status::record_outcome(api, (node, Job::ScheduledBackup), error).await {

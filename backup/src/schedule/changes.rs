@@ -82,5 +82,6 @@ impl Digest {
 
 fn is_ignored(key: &[u8]) -> bool {
     key == status::STORE_KEY.as_bytes()
+        || key == crate::catalog::STORE_KEY.as_bytes()
         || IGNORED_PREFIXES.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }

@@ -35,6 +35,7 @@ use crate::snapshot::state::{Last, State};
 use crate::snapshot::{self, SnapshotError, Source, blocking, retention};
 use crate::status::{self, Entry, Job, Kind};
 use crate::target::Target;
+use crate::{catalog, identity};
 
 const FIRST_RETRY: Duration = Duration::from_secs(15);
 const LAST_RETRY: Duration = Duration::from_secs(3600);
@@ -106,6 +107,7 @@ pub fn save_before_upgrade(
 pub fn run(
     settings: Option<Settings>,
     (node, has_backups): (String, bool),
+    data_dir: PathBuf,
     store: Arc<Store>,
     api: Arc<dyn Api>,
     problem: watch::Sender<Option<String>>,
@@ -114,7 +116,7 @@ pub fn run(
         // At once, so that a restored cluster does not claim the backups of the original.
         let is_off = settings.is_none();
         let tidy = |entries: &mut Vec<Entry>| {
-            remove_outdated(entries, &store, &node);
+            remove_outdated(entries, &store, &node, &data_dir);
             entries.retain(|entry| !(is_off && entry.is_failure(&node, None)));
             entries.retain(|entry| {
                 has_backups || !entry.is_failure(&node, Some(Job::ScheduledBackup))
@@ -122,6 +124,7 @@ pub fn run(
         };
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         let remove_stale = || async {
+            catalog::publish_restored(&*api, &data_dir).await?;
             status::update(&*api, &tidy).await?;
             if is_off {
                 deadline::record(&*api, &store, &node, Task::Snapshot, None).await?;
@@ -141,8 +144,9 @@ pub fn run(
 }
 
 /// Removes the entries of another cluster ID, and what was on servers that have left.
-fn remove_outdated(entries: &mut Vec<Entry>, store: &Store, node: &str) {
-    let (cluster, members) = (format!("{:x}", store.identity().cluster_id), store.members());
+fn remove_outdated(entries: &mut Vec<Entry>, store: &Store, node: &str, data_dir: &Path) {
+    let cluster = format!("{:x}", identity::of(data_dir, store.identity().cluster_id));
+    let members = store.members();
     let is_server =
         |name: &str| name == node || members.iter().any(|member| member.node.name == name);
     entries.retain(|entry| {
@@ -211,6 +215,7 @@ impl Saver {
     ///
     /// The retry of an upload takes no new snapshot, which would rotate out the older ones within hours.
     async fn round(&mut self, api: &dyn Api, is_due: &mut bool) -> bool {
+        identity::refresh(&self.store, &self.settings.data_dir).await;
         let saved = if *is_due { self.save_if_changed().await } else { Ok(()) };
         *is_due = saved.is_err();
         let newest = self.rotate_directory().await;
@@ -233,6 +238,10 @@ impl Saver {
         error.is_none() && reported.is_ok()
     }
 
+    fn cluster_id(&self) -> u64 {
+        identity::of(&self.settings.data_dir, self.store.identity().cluster_id)
+    }
+
     fn directory(&self) -> Target {
         Target::Directory(self.settings.dir.clone())
     }
@@ -245,7 +254,7 @@ impl Saver {
             list(&directory)
         })
         .await?;
-        let (cluster_id, revision) = (self.store.identity().cluster_id, self.store.revision());
+        let (cluster_id, revision) = (self.cluster_id(), self.store.revision());
         names.retain(|name| {
             name.node == Name::node(&self.settings.node)
                 && name.cluster_id == Some(cluster_id)
@@ -301,6 +310,8 @@ impl Saver {
         let (mut digest, data_dir) = (Digest::new(), &self.settings.data_dir);
         digest.add_store(&*self.store).await?;
         snapshot::tls_files(data_dir)?.iter().for_each(|file| digest.add(&file.content));
+        digest
+            .add(std::fs::read(skiff_cluster::saved_settings::path(data_dir)).unwrap_or_default());
         KeyDirectory::new(data_dir).ids().iter().for_each(|id| digest.add(id));
         let (contents, settings) = (digest.finish(), self.settings_digest());
         // A snapshot from the future is replaced, so that the status can show an age.
@@ -330,7 +341,7 @@ impl Saver {
         }
         let store = (self.settings.store)().map_err(ScheduleError::Setting)?;
         let source = Source { data_dir: data_dir.clone(), store, store_only: false };
-        let name = |status: &SnapshotStatus| Name::new(node, reason, status).to_string();
+        let name = |status: &SnapshotStatus| Name::new(node, reason, status, data_dir).to_string();
         let directory = self.directory();
         let saved = snapshot::save(&source, &directory, &name, passphrase.as_ref()).await?;
         let file = directory.location(&saved.name);
@@ -378,7 +389,7 @@ impl Saver {
         bucket: Option<Target>,
         error: Option<&str>,
     ) -> Result<(), Status> {
-        let (node, cluster_id) = (&self.settings.node, Some(self.store.identity().cluster_id));
+        let (node, cluster_id) = (&self.settings.node, Some(self.cluster_id()));
         let directory = self.directory();
         let entry = |target: &Target, name: &Name| Entry {
             time: name.time_text(),
@@ -388,7 +399,7 @@ impl Saver {
         let backups: Vec<_> =
             targets.filter_map(|target| Some(entry(target, newest.as_ref()?))).collect();
         let change = |entries: &mut Vec<Entry>| {
-            remove_outdated(entries, &self.store, node);
+            remove_outdated(entries, &self.store, node, &self.settings.data_dir);
             status::set_failure(entries, (node, cluster_id), None, error);
             // An earlier upload still counts while the bucket fails.
             entries.retain(|entry| {

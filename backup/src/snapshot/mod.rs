@@ -6,6 +6,7 @@ pub mod name;
 mod open;
 pub mod retention;
 mod save;
+mod settings;
 pub(crate) mod state;
 
 use std::io;
@@ -16,6 +17,7 @@ pub(crate) use self::open::open_written;
 pub use self::open::{Opened, RestoreRequest, Restored, open};
 pub use self::save::{Saved, Source, save};
 pub(crate) use self::save::{Taken, copy, take, tls_files};
+pub use self::settings::Settings;
 use crate::sealed::SealedError;
 use crate::target::TargetError;
 

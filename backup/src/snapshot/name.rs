@@ -2,6 +2,7 @@
 //!
 //! Retention needs the cluster ID and the revision, and cannot read them from an encrypted file.
 
+use std::path::Path;
 use std::time::SystemTime;
 
 use skiff_proto::Timestamp;
@@ -28,11 +29,12 @@ pub struct Name {
 }
 
 impl Name {
-    pub fn new(node: &str, reason: Reason, status: &SnapshotStatus) -> Self {
+    /// `data_dir` is that of the server, whose [cluster ID](crate::identity) the name gets.
+    pub fn new(node: &str, reason: Reason, status: &SnapshotStatus, data_dir: &Path) -> Self {
         Self {
             node: Self::node(node).to_owned(),
             time: Timestamp::seconds(SystemTime::now()).unix(),
-            cluster_id: Some(status.cluster_id),
+            cluster_id: Some(crate::identity::of(data_dir, status.cluster_id)),
             revision: status.revision,
             reason,
         }

@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use skiff_cluster::encryption::files::{Key, KeyDirectory, key_id};
 use skiff_cluster::restore;
+use skiff_cluster::saved_settings::{self, SavedSettings};
 use skiff_store::snapshot::{BackupReader, format};
 use skiff_store::{Config, Identity, OpenError, SnapshotStatus, Store};
 
 use super::state::State;
-use super::{SnapshotError, encryption_keys};
+use super::{Settings, SnapshotError, encryption_keys, settings};
 use crate::sealed::{self, Decryptor, Passphrase};
 use crate::target::Target;
 
@@ -170,6 +171,19 @@ impl Opened {
         Ok(values)
     }
 
+    fn saved_settings(&self) -> Option<SavedSettings> {
+        let file = self.status.files.iter().find(|file| file.name == saved_settings::FILE)?;
+        SavedSettings::from_json(&file.content)
+    }
+
+    pub fn settings(&self, data_dir: &Path) -> Result<Settings, SnapshotError> {
+        if let Some(saved) = self.saved_settings() {
+            return Ok(Settings::Saved(saved));
+        }
+        let values = self.values(data_dir, settings::shows_ranges)?;
+        Ok(Settings::Unknown(settings::describe_ranges(&values)))
+    }
+
     /// Creates the data directory of a new cluster. It never overwrites a store or certificates.
     pub fn restore(&self, request: RestoreRequest) -> Result<Restored, SnapshotError> {
         let RestoreRequest { store, store_only, bump_revision, mark_compacted } = request;
@@ -184,7 +198,8 @@ impl Opened {
             let saved = self.keys()?.values().try_for_each(|key| keys.save(key));
             saved.map_err(|error| SnapshotError::StoreKey(format!("{error:#}")))?;
         }
-        files.retain(|file| file.name != encryption_keys::FILE);
+        files.retain(|file| ![encryption_keys::FILE, saved_settings::FILE].contains(&&*file.name));
+        let settings = self.saved_settings().filter(|_| !store_only);
         // The keys of a standalone store's Secrets are with its API servers.
         let is_for_server = store.data_dir.ends_with("store");
         let warning = is_for_server.then(|| encryption_keys::restore_warning(&self.path, &keys));
@@ -194,6 +209,7 @@ impl Opened {
             status: &self.status,
             store,
             tls_files: (!store_only).then_some(&files),
+            settings: settings.as_ref(),
             bump_revision,
             mark_compacted,
         })?;

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
 use skiff_cluster::encryption::files::KeyDirectory;
+use skiff_cluster::saved_settings;
 use skiff_proto::Timestamp;
 use skiff_store::snapshot::Kept;
 use skiff_store::snapshot::backup::is_bare;
@@ -119,6 +120,11 @@ pub(crate) fn take<'a>(
     Box::pin(async move {
         let Source { data_dir, store, store_only } = source;
         let mut files = if *store_only { Vec::new() } else { tls_files(data_dir)? };
+        if let Ok(content) = std::fs::read(saved_settings::path(data_dir))
+            && !store_only
+        {
+            files.push(Kept { name: saved_settings::FILE.to_owned(), content });
+        }
         let keys = KeyDirectory::new(data_dir);
         let (key_ids, key_passphrase) = (keys.ids(), passphrase.filter(|_| !store_only).cloned());
         let mut warnings = encryption_keys::save_warnings(&keys, key_passphrase.is_some());

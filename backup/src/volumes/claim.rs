@@ -1,18 +1,20 @@
-//! Restores the data of one claim: in a running cluster, or to a directory.
+//! Restores the data of one claim in a running cluster.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 use skiff_client::{DeleteOptions, Patch, Target, WriteOptions};
-use skiff_host::file;
 use skiff_proto::ObjectKey;
-use skiff_proto::model::{PartialObjectMetadata, PersistentVolume, PersistentVolumeClaim, Pod};
-use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS};
+use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, Pod};
+use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS};
+use skiff_proto::storage::Location;
 
-use super::host::Staged;
 use super::plan::{self, ClaimError, ClaimPlan, Observed};
+use super::review::{Confirm, Review, Risk};
+use super::space::{self, Write};
 use super::stored::{Part, Stored};
 use super::{BackupError, Cluster, Place, Progress, format_bytes};
+use crate::{catalog, identity};
 
 /// A restore into a running cluster.
 pub struct Restore<'a> {
@@ -20,6 +22,8 @@ pub struct Restore<'a> {
     pub(super) cluster: Cluster,
     pub(super) options: &'a RestoreOptions<'a>,
     pub(super) progress: &'a Progress,
+    /// The later backup that a warning has named.
+    newer_backup: Option<String>,
 }
 
 pub struct RestoreOptions<'a> {
@@ -29,8 +33,8 @@ pub struct RestoreOptions<'a> {
     pub dry_run: bool,
     /// Restores what is left of damaged files, and creates an empty claim where the backup lacks the data.
     pub allow_incomplete: bool,
-    /// Asks the user whether to continue.
-    pub confirm: &'a dyn Fn() -> bool,
+    pub skip_space_check: bool,
+    pub confirm: Confirm<'a>,
     /// Gets a line for each change.
     pub report: &'a dyn Fn(&str),
 }
@@ -44,31 +48,70 @@ impl<'a> Restore<'a> {
         let cluster = Cluster::connect(options.data_dir, progress.interrupt.clone())?;
         let mut stored = place.open(name, progress)?;
         stored.damaged_files = options.allow_incomplete.then_some(0);
-        Ok(Self { stored, cluster, options, progress })
+        let newer_backup = place.warn_of_newer(&stored.summary, progress);
+        Ok(Self { stored, cluster, options, progress, newer_backup })
     }
 
     /// Call it before anything is replaced. `is_same` decides for a backup that does not record its cluster.
     pub(super) fn confirm_origin(&self, what: &str, is_same: bool) -> Result<(), BackupError> {
-        let system = self.cluster.get::<PartialObjectMetadata>(&Target::one(
-            &NAMESPACES,
-            "",
-            "kube-system",
-        ))?;
-        let (index, uid) = (&self.stored.index, system.map(|namespace| namespace.metadata.uid));
+        let Stored { index, summary, .. } = &self.stored;
         let origin = match &index.cluster_uid {
-            Some(_) if index.cluster_uid != uid => "is",
+            Some(_) if index.cluster_uid != self.cluster.uid()? => "is",
+            Some(_) if !self.is_own_backup()? => "may be",
             None if !is_same => "may be",
             _ => return Ok(()),
         };
         self.progress.warn(&format!(
             "the backup {origin} from another cluster (node {}, {}), and replaces {what}",
-            index.node, self.stored.summary.created
+            index.node, summary.created
         ));
-        if self.options.dry_run || (self.options.confirm)() {
+        if self.options.dry_run || (self.options.confirm)(Risk::Warning) {
             Ok(())
         } else {
             Err(BackupError::Declined)
         }
+    }
+
+    /// False for a backup that a clone of this cluster may have made.
+    fn is_own_backup(&self) -> Result<bool, BackupError> {
+        let summary = &self.stored.summary;
+        let own_id = identity::of_server(self.options.data_dir).map(|id| format!("{id:x}"));
+        Ok(!summary.in_catalog
+            || own_id.is_some_and(|id| id == summary.cluster)
+            || self.cluster.wait(catalog::read(&*self.cluster.api))??.has(&summary.id))
+    }
+
+    pub(super) fn review(&self, namespace: &str) -> Result<Review<'a>, BackupError> {
+        let mut review = Review::new(&self.cluster, [namespace.to_owned()], self.progress)?;
+        review.named_backups.extend(self.newer_backup.clone());
+        Ok(review)
+    }
+
+    /// Fails if the data does not fit, or if the user does not accept the review's warnings.
+    pub(super) fn approve(
+        &self,
+        mut review: Review<'_>,
+        writes: &[Write],
+    ) -> Result<(), BackupError> {
+        if !self.options.skip_space_check {
+            space::check(writes, &review.copies)?;
+        }
+        review.check_trash(writes);
+        if self.options.dry_run { Ok(()) } else { review.confirm(self.options.confirm) }
+    }
+
+    /// What restoring the volume at this position writes. It changes nothing, and fails if the restore would.
+    pub(super) fn plan_write(
+        &self,
+        number: usize,
+        key: &ObjectKey,
+        observed: &Observed,
+    ) -> Result<Write, BackupError> {
+        let node = self.plan_claim(number, key, observed)?.node;
+        let volume = observed.volume.as_ref().unwrap_or(&self.stored.index.volumes[number].volume);
+        let node_path =
+            Location::of(volume).and_then(|location| location.node_path).map(str::to_owned);
+        Ok(Write { claim: key.clone(), node, node_path, data: self.stored.copy(number) })
     }
 
     /// `key` is `NAMESPACE/NAME`, or the name of a volume. The claim and a volume are created if they do not exist.
@@ -90,6 +133,10 @@ impl<'a> Restore<'a> {
                 saved.claim.as_ref().is_some_and(|saved| saved.metadata.uid == claim.metadata.uid);
             self.confirm_origin(&format!("the data of claim {destination}"), is_same)?;
         }
+        let write = self.plan_write(number, &destination, &observed)?;
+        let mut review = self.review(&destination.namespace)?;
+        review.compare(&destination, &write.data, "");
+        self.approve(review, &[write])?;
         self.restore_claim(number, &destination, &observed)
     }
 
@@ -104,7 +151,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Changes nothing. It fails if the restore would.
-    pub(super) fn plan_claim(
+    fn plan_claim(
         &self,
         number: usize,
         key: &ObjectKey,
@@ -146,7 +193,7 @@ impl<'a> Restore<'a> {
             volume["metadata"]["annotations"][plan::RESTORING] = "true".into();
             self.delete_unfinished(key)?;
         }
-        let Self { stored, cluster, options, progress } = self;
+        let Self { stored, cluster, options, progress, .. } = self;
         let (label, size) =
             (format!("claim {key}"), format_bytes(stored.index.volumes[number].bytes()));
         let failed = |error| BackupError::Restore(label.clone(), Box::new(error));
@@ -193,36 +240,4 @@ impl<'a> Restore<'a> {
         (options.report)(&format!("Restored {label} on node {}", plan.node));
         Ok(())
     }
-}
-
-/// Creates `dir` with the files of a claim, or with those at `inner` in it. It needs no cluster.
-/// Returns the size of the files.
-pub fn restore_files(
-    (place, name): (&Place, &str),
-    (key, inner): (&str, &[u8]),
-    dir: &Path,
-    (dry_run, allow_incomplete): (bool, bool),
-    progress: &Progress,
-) -> Result<u64, BackupError> {
-    if dir.symlink_metadata().is_ok()
-        && !dir.read_dir().is_ok_and(|mut files| files.next().is_none())
-    {
-        return Err(BackupError::NotEmpty(dir.to_owned()));
-    }
-    let mut stored = place.open(name, progress)?;
-    stored.damaged_files = allow_incomplete.then_some(0);
-    let part = (Part::Volume(plan::find_claim(&stored.index, key)?), inner);
-    progress.begin(format!("Data of {key}"));
-    if dry_run {
-        stored.read(part, progress, &mut skiff_archive::Checker::default())?;
-        return Ok(progress.finish());
-    }
-    let (mut staged, dir) = (Staged::default(), std::path::absolute(dir)?);
-    let random = skiff_kit::tls::random_text(8).map_err(std::io::Error::other)?;
-    let staging = file::parent(&dir).join(format!(".skiff-restoring-{random}"));
-    staged.add((&staging, &dir), progress, |sink| stored.read(part, progress, sink))?;
-    let bytes = progress.finish();
-    stored.warn_of_damage(progress);
-    staged.make_private()?;
-    staged.commit().map(|()| bytes)
 }

@@ -40,7 +40,9 @@ const MAX_LINE_BYTES: usize = 64 << 10;
 
 pub struct Cluster {
     pub(super) api: Arc<dyn Api>,
-    rest: Rest,
+    pub(super) rest: Rest,
+    /// The address and the credentials, if they are those of this host's server.
+    pub(super) server: Option<Server>,
     runtime: Handle,
     interrupt: CancellationToken,
     /// See [`Self::for_at_most`].
@@ -90,11 +92,11 @@ impl Cluster {
         let api = api.map_err(|error| failed(error.to_string()))?;
         let rest =
             Rest::new(&server, &Said::default()).map_err(|error| failed(error.to_string()))?;
-        Ok(Self::new(api, rest, interrupt))
+        Ok(Self { server: Some(server), ..Self::new(api, rest, interrupt) })
     }
 
     pub fn new(api: Arc<dyn Api>, rest: Rest, interrupt: CancellationToken) -> Self {
-        Self { api, rest, runtime: Handle::current(), interrupt, _timer: None }
+        Self { api, rest, server: None, runtime: Handle::current(), interrupt, _timer: None }
     }
 
     /// The same cluster, whose calls are also interrupted once `limit` has passed.
@@ -108,6 +110,7 @@ impl Cluster {
         Self {
             api: self.api.clone(),
             rest: self.rest.clone(),
+            server: self.server.clone(),
             runtime: self.runtime.clone(),
             interrupt,
             _timer: Some(AbortOnDropHandle::new(timer)),
@@ -151,6 +154,13 @@ impl Cluster {
         Ok(nodes.into_iter().map(|node| node.metadata.name).collect())
     }
 
+    /// The UID of `kube-system`, which unlike the cluster ID survives a restore.
+    pub(super) fn uid(&self) -> Result<Option<String>, BackupError> {
+        let system = Target::one(&resource::NAMESPACES, "", "kube-system");
+        let system = self.get::<skiff_proto::model::PartialObjectMetadata>(&system)?;
+        Ok(system.map(|namespace| namespace.metadata.uid))
+    }
+
     fn post(&self, node: &str, query: &dyn Display) -> Result<Answer, BackupError> {
         self.try_post(node, query, Bytes::new())?.map_err(on_node(node))
     }
@@ -181,7 +191,11 @@ impl Cluster {
         };
         let verb = request.verb();
         if self.is_unsupported(node, verb, &status).await {
-            let lacks = if verb.is_for_move() { "cannot move volumes" } else { "has no trash" };
+            let lacks = match verb {
+                Verb::Collect => "cannot undelete a directory",
+                _ if verb.is_for_move() => "cannot move volumes",
+                _ => "has no trash",
+            };
             return Err(BackupError::Node(
                 node.to_owned(),
                 format!("its release {lacks}: upgrade it"),
@@ -250,7 +264,7 @@ impl Cluster {
         let node = volume.node();
         let request = Request::Scan { volume: &volume.volume.metadata.name, copy_id };
         match self.try_post(node, &request, versions)? {
-            Ok(response) => Ok(Some(Download { cluster: self, response, chunk: Bytes::new() })),
+            Ok(response) => Ok(Some(Download::new(self, node, response))),
             Err(status) if self.wait(self.is_unsupported(node, Verb::Scan, &status))? => Ok(None),
             Err(status) => Err(on_node(node)(status)),
         }
@@ -269,7 +283,7 @@ impl Cluster {
         node: &str,
         request: Request<'_>,
     ) -> Result<Download<'_>, BackupError> {
-        Ok(Download { cluster: self, response: self.post(node, &request)?, chunk: Bytes::new() })
+        Ok(Download::new(self, node, self.post(node, &request)?))
     }
 
     /// Replaces the data of a volume. The node changes nothing unless `produce` succeeds. Returns lines for the user.
@@ -391,11 +405,16 @@ impl Lines {
 
 pub struct Download<'a> {
     cluster: &'a Cluster,
+    node: String,
     response: Answer,
     chunk: Bytes,
 }
 
-impl Download<'_> {
+impl<'a> Download<'a> {
+    fn new(cluster: &'a Cluster, node: &str, response: Answer) -> Self {
+        Self { cluster, node: node.to_owned(), response, chunk: Bytes::new() }
+    }
+
     /// `None` if the volume has no directory yet.
     pub(super) fn unless_empty(self) -> Option<Self> {
         (self.response.code != 204).then_some(self)
@@ -406,7 +425,8 @@ impl Read for Download<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
             let next = unless_stalled(async { self.response.chunk().await.transpose() });
-            match self.cluster.wait(next).map_err(io::Error::other)?.map_err(io::Error::other)? {
+            let chunk = self.cluster.wait(next).map_err(io::Error::other)?;
+            match chunk.map_err(on_node(&self.node)).map_err(io::Error::other)? {
                 Some(chunk) => self.chunk = chunk,
                 None => return Ok(0),
             }

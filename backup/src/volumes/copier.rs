@@ -19,7 +19,7 @@ use super::limits::{self, Budget};
 use super::place::MANIFESTS;
 use super::plan::{self, Data, Group, Volume};
 use super::skipped::{self, Skipped};
-use super::{BackupError, Cluster, CreateRequest, Progress, select};
+use super::{BackupError, Cluster, CreateRequest, Progress, select, servers};
 
 /// Of a group of volumes whose pods are replaced, or that move, during the copy.
 const MAX_ATTEMPTS: usize = 3;
@@ -86,6 +86,29 @@ impl Copier<'_> {
             self.insert((MANIFESTS, "the manifests directory"), copied);
         }
         Ok(has_files)
+    }
+
+    /// Returns the paths of each server's manifests.
+    pub fn copy_other_manifests(&mut self) -> Result<BTreeMap<String, Vec<String>>, BackupError> {
+        self.progress.begin("Manifests of the other servers".to_owned());
+        let mut copied = BTreeMap::new();
+        for (server, files) in self.cluster.other_manifests(&self.request.node)? {
+            let files = match files {
+                Ok(files) => files,
+                Err(status) => {
+                    self.warn(format!(
+                        "the manifests directory of server {server} is not included: {status}"
+                    ));
+                    continue;
+                }
+            };
+            for (name, text) in &files {
+                self.draft
+                    .add_file(&servers::manifest_path(&server, name), &mut text.as_bytes())?;
+            }
+            copied.insert(server, files.into_keys().collect());
+        }
+        Ok(copied)
     }
 
     fn insert(&mut self, (path, label): (&str, &str), copied: Copied) {
@@ -249,6 +272,7 @@ impl Copier<'_> {
         for (number, copied) in copies {
             let (volume, Some(copied)) = (&mut volumes[number], copied) else { continue };
             volume.data = Data::Archive { bytes: copied.bytes };
+            volume.modified = copied.modified;
             self.insert((&volume.path(), &volume.label()), copied);
         }
     }

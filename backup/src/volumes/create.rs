@@ -5,19 +5,19 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::SystemTime;
 
-use skiff_client::Target as Object;
-use skiff_proto::model::PartialObjectMetadata;
-use skiff_proto::{Timestamp, resource};
+use skiff_proto::Timestamp;
+use skiff_proto::copies::CatalogBackup;
 
 use super::copier::{Copier, Space};
 use super::draft::SNAPSHOT_FILE;
 use super::place::{MANIFESTS, SNAPSHOT, SUMMARY};
 use super::plan::{Data, Index};
 use super::select::Exclusion;
-use super::{BackupError, Cluster, Place, Progress, Summary, Timeouts, skipped};
+use super::{BackupError, Cluster, Place, Progress, Summary, Timeouts, contents, skipped};
 use crate::snapshot::{self, SnapshotError, Taken};
 use crate::status::{self, Entry, Job, Kind};
 use crate::target::Target;
+use crate::{catalog, identity};
 
 /// Of a backup that runs out of space. Each further one leaves out another namespace.
 const MAX_ATTEMPTS: usize = 4;
@@ -113,7 +113,8 @@ fn run(
         .wait(snapshot::take(&request.source, data_dir, passphrase))?
         .map_err(BackupError::Take)?;
     let Taken { status: snapshot, warnings, .. } = &taken;
-    let mut draft = place.begin(&request.name, snapshot.cluster_id, progress)?;
+    let cluster_id = identity::of(data_dir, snapshot.cluster_id);
+    let mut draft = place.begin(&request.name, cluster_id, progress)?;
     progress.begin("Snapshot of the cluster".to_owned());
     draft.add_file(SNAPSHOT_FILE, &mut progress.track(File::open(taken.path())?))?;
     progress.finish();
@@ -130,6 +131,7 @@ fn run(
     warnings.iter().for_each(|warning| copier.warn(warning.clone()));
     let volumes = copier.copy_volumes()?;
     let has_manifests = copier.copy_manifests(&data_dir.join(MANIFESTS))?;
+    let server_manifests = Some(copier.copy_other_manifests()?);
 
     let Copier { mut draft, mut warnings, skipped, .. } = copier;
     skipped::record_events(cluster, &volumes, &skipped, progress);
@@ -142,21 +144,29 @@ fn run(
         draft.rename_as_incomplete();
         failure = Some(BackupError::PartlySaved(labels, Box::new(first.error), draft.name.clone()));
     }
-    let system: Option<PartialObjectMetadata> =
-        cluster.get(&Object::one(&resource::NAMESPACES, "", "kube-system"))?;
     let index = Index {
         node: request.node.clone(),
         all_nodes: cluster.nodes()?,
         cluster_id: snapshot.cluster_id,
-        cluster_uid: system.map(|namespace| namespace.metadata.uid),
+        cluster_uid: cluster.uid()?,
         revision: snapshot.revision,
         has_manifests,
         volumes,
         warnings: warnings.clone(),
+        server_manifests,
+        pinned_images: cluster.pinned_images()?,
     };
+    progress.report(&index.not_included());
     let (scheduled, count) = (request.is_scheduled, warnings.len());
     draft.summary = Summary { created, scheduled, warnings: count, lacks_keys, ..draft.summary };
     progress.begin("Finishing the backup".to_owned());
+    let here = place.describe(&request.node, data_dir);
+    let record = contents::record(&draft.name, &draft.summary, &index, &here);
+    let write_record = |pending| {
+        let record = CatalogBackup { pending, ..record.clone() };
+        cluster.finish(catalog::update(&*cluster.api, &|catalog| catalog.insert(record.clone())))
+    };
+    draft.summary.in_catalog = write_record(true).is_ok();
     let name = format!("{}.{SNAPSHOT}", draft.name);
     let summary = draft.commit(&index, || {
         let input = File::open(taken.path()).map_err(SnapshotError::from);
@@ -167,11 +177,16 @@ fn run(
                 .warn(&format!("only `skiff backup restore` can restore the snapshot: {error}"));
         }
     })?;
+    if let Err(error) = write_record(false) {
+        progress.warn(&format!(
+            "the cluster will not list this backup among the copies of a claim: {error}"
+        ));
+    }
     if summary.skipped_volumes == 0 {
         warnings.truncate(MAX_RECORDED_WARNINGS);
         let file = format!("{}.{SUMMARY}", request.name);
         let entry =
-            Entry::new(Kind::Volumes, &request.node, Some(index.cluster_id), &place.target, &file);
+            Entry::new(Kind::Volumes, &request.node, Some(cluster_id), &place.target, &file);
         if let Err(error) =
             cluster.finish(status::record(&*cluster.api, Entry { warnings, ..entry }))
         {

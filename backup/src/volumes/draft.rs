@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use skiff_archive::Sink;
+use skiff_archive::{Entry, Metadata, Sink, Time};
+use skiff_proto::Timestamp;
 use skiff_restic::{
     Changes, Id, Importer, KnownFiles, Lock, Node, Reader, Repository, Scope, Snapshot, Writer,
 };
@@ -15,6 +17,8 @@ use super::{BackupError, Place, Progress, Summary};
 pub const SNAPSHOT_FILE: &str = "cluster.snapshot";
 /// A volume that the last backup has skipped may be in an earlier one.
 const SEARCHED_BACKUPS: usize = 3;
+/// By which the clock of a volume's node may be ahead.
+const CLOCK_SKEW: Duration = Duration::from_secs(300);
 
 pub struct Draft<'a> {
     place: &'a Place,
@@ -36,10 +40,42 @@ pub struct Copied {
     pub node: Node,
     pub bytes: u64,
     pub changes: Changes,
+    /// The newest modification time of its files.
+    pub modified: Option<Timestamp>,
+}
+
+/// Finds the newest modification time among the entries that it passes on.
+struct LastWrite<'a> {
+    sink: &'a mut dyn Sink,
+    newest: SystemTime,
+}
+
+impl Sink for LastWrite<'_> {
+    fn begin(&mut self, entry: &Entry<'_>) -> Result<(), skiff_archive::Error> {
+        self.sink.begin(entry)
+    }
+
+    fn data(&mut self, offset: u64, bytes: &[u8]) -> Result<(), skiff_archive::Error> {
+        self.sink.data(offset, bytes)
+    }
+
+    fn end(&mut self, metadata: &Metadata) -> Result<(), skiff_archive::Error> {
+        let Time { seconds, nanos } = metadata.modified;
+        let since_epoch =
+            u64::try_from(seconds).map(|seconds| Duration::new(seconds, nanos % 1_000_000_000));
+        let modified = since_epoch.ok().and_then(|time| UNIX_EPOCH.checked_add(time));
+        // A file that is dated in the future would hide every later write.
+        if let Some(modified) =
+            modified.filter(|time| *time > self.newest && *time <= SystemTime::now() + CLOCK_SKEW)
+        {
+            self.newest = modified;
+        }
+        self.sink.end(metadata)
+    }
 }
 
 impl Place {
-    /// `cluster` is the store's cluster ID. Only one command at a time has a draft with this name.
+    /// `cluster` is the [cluster ID](crate::identity). Only one command at a time has a draft with this name.
     pub(super) fn begin<'a>(
         &'a self,
         name: &str,
@@ -160,10 +196,13 @@ impl Draft<'_> {
         produce: impl FnOnce(&mut dyn Sink) -> Result<(), skiff_archive::Error>,
     ) -> Result<Copied, BackupError> {
         let mut importer = Importer::new(&mut self.writer, known, path);
-        produce(&mut progress.track(&mut importer as &mut dyn Sink))?;
+        let mut last_write = LastWrite { sink: &mut importer, newest: UNIX_EPOCH };
+        produce(&mut progress.track(&mut last_write as &mut dyn Sink))?;
+        let modified =
+            Some(last_write.newest).filter(|time| *time > UNIX_EPOCH).map(Timestamp::micros);
         let (node, changes, bytes) = importer.finish()?;
         progress.finish_with(bytes);
-        Ok(Copied { node, bytes, changes })
+        Ok(Copied { node, bytes, changes, modified })
     }
 
     /// The size of the data so far that the repository did not have.

@@ -1,40 +1,13 @@
 //! Applies the retention after a scheduled backup.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
-use skiff_restic::Repository;
-
-use super::plan::{Data, Index, Volume};
+use super::contents::Indexes;
+use super::plan::{Data, Volume};
 use super::{BackupError, Expiry, Listed, Place, Progress, Retention, Summary, skipped};
-
-/// Reads the indexes of backups, and derives the key of each repository only once.
-struct Indexes<'a> {
-    place: &'a Place,
-    repositories: BTreeMap<String, Option<Repository>>,
-}
-
-impl<'a> Indexes<'a> {
-    fn new(place: &'a Place) -> Self {
-        Self { place, repositories: BTreeMap::new() }
-    }
-
-    /// `None` if this command lacks the passphrase.
-    fn volumes(&mut self, summary: &Summary) -> Result<Option<Vec<Volume>>, BackupError> {
-        let repository = match self.repositories.entry(summary.repository.clone()) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(self.place.repository_of(summary)?),
-        };
-        let Some(repository) = repository else { return Ok(None) };
-        let index = repository.snapshot(summary.restic_snapshot)?.skiff;
-        Ok(serde_json::from_value(index).ok().map(|index: Index| index.volumes))
-    }
-}
 
 impl Place {
     /// Names the volumes that a backup has skipped, if it can be read.
     pub(crate) fn skipped_labels(&self, summary: &Summary) -> Option<String> {
-        let volumes = Indexes::new(self).volumes(summary).ok()??;
+        let volumes = Indexes::new(self).read(summary).ok()??.volumes;
         Some(skipped::labels(volumes.iter().filter(|volume| volume.skipped().is_some())))
     }
 
@@ -51,7 +24,7 @@ impl Place {
             return Ok(Expiry::plan(&expired, &[], &[]));
         };
         let mut indexes = Indexes::new(self);
-        let volumes = indexes.volumes(&last.summary)?;
+        let volumes = indexes.read(&last.summary)?.map(|index| index.volumes);
         let volumes = volumes.ok_or_else(|| BackupError::Corrupt(newest.to_owned()))?;
         let skipped: Vec<_> = volumes.iter().filter(|volume| volume.skipped().is_some()).collect();
         let mut earlier = Vec::new();
@@ -60,8 +33,8 @@ impl Place {
             if !is_own || name == newest || damage.is_some() {
                 continue;
             }
-            let paths = indexes.volumes(summary)?.map(|volumes| {
-                let saved = volumes.iter().filter(|v| matches!(v.data, Data::Archive { .. }));
+            let paths = indexes.read(summary)?.map(|index| {
+                let saved = index.volumes.iter().filter(|v| matches!(v.data, Data::Archive { .. }));
                 saved.map(Volume::path).collect()
             });
             earlier.push((name.as_str(), paths));

@@ -4,12 +4,15 @@
 
 mod claim;
 mod cluster;
+mod contents;
 mod copier;
 mod create;
 mod draft;
 mod expire;
+mod files;
 mod host;
 mod limits;
+mod lost;
 pub mod moves;
 mod objects;
 mod place;
@@ -18,8 +21,12 @@ mod progress;
 mod prune;
 pub mod rename;
 mod retention;
+mod review;
 mod select;
+mod servers;
 mod skipped;
+mod space;
+mod staging;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -31,16 +38,19 @@ use std::path::{Path, PathBuf};
 
 use skiff_proto::{ObjectKey, Status};
 
-pub use self::claim::{Restore, RestoreOptions, restore_files};
+pub use self::claim::{Restore, RestoreOptions};
 pub use self::cluster::Cluster;
 pub use self::create::{CreateRequest, create};
-pub use self::host::{HostRequest, restore_host};
+pub use self::files::restore_files;
+pub use self::host::{HostRequest, RestoredHost, restore_host};
 pub use self::limits::{DEFAULT_VOLUME_TIMEOUT, Timeouts};
+pub use self::lost::{LostRequest, restore_lost};
 pub use self::objects::{Counts, ObjectsRequest};
 pub use self::place::{Listed, Listing, Place, Summary, backup_of};
 pub use self::progress::{Progress, format_bytes};
 pub use self::prune::Pruned;
 pub use self::retention::{Expiry, Retention};
+pub use self::review::{Confirm, Risk};
 pub use self::select::Exclusion;
 pub use self::verify::verify;
 use crate::sealed::SealedError;
@@ -88,8 +98,33 @@ pub enum BackupError {
     PruneDamaged(String),
     #[error("its pods or its volume keep being replaced")]
     Unsettled,
-    #[error("nothing was restored")]
+    #[error("nothing was changed")]
     Declined,
+    #[error(
+        "nothing was changed, because that could erase newer data. Free some space, or save that data \
+         first. To accept its loss, add --yes"
+    )]
+    WouldErase,
+    #[error("{0} has no backups")]
+    NoBackups(String),
+    #[error(
+        "several clusters have made backups here at the same time, such as {0} and {1}: give the name of \
+         one that `{list}` shows",
+        list = skiff_command::backup("list")
+    )]
+    SeveralClusters(String, String),
+    #[error("the server's release cannot list the copies of a claim: upgrade it")]
+    NoCopies,
+    #[error(
+        "claims that still have no data: {0}. Correct the causes above, and run the command again"
+    )]
+    ClaimsLeft(usize),
+    #[error("{0}. To leave the volumes for --lost-claims, which uses all nodes, add --no-volumes")]
+    HostTooSmall(space::NoSpace),
+    #[error(transparent)]
+    NoSpace(#[from] space::NoSpace),
+    #[error(transparent)]
+    NoNode(#[from] lost::NoNode),
     #[error("the server has no resource type {0}")]
     UnknownType(String),
     #[error("the backup has no object {0}")]
@@ -145,7 +180,9 @@ pub enum BackupError {
     NodeExists(String),
     #[error("the volume's directory {0:?} would be outside the volumes directory")]
     UnsafeHandle(String),
-    #[error("{0} is in the nodePath {1}, which does not exist: mount its disk, or create it")]
+    #[error(
+        "{0} is in the nodePath {1}, which does not exist: mount its disk, create it, or add --no-volumes"
+    )]
     NoNodePath(String, String),
     #[error("cannot connect to the server of {dir}: {1}. Run this command as root on a running server", dir = .0.display())]
     Connect(PathBuf, String),

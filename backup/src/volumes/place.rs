@@ -56,7 +56,7 @@ pub struct Summary {
     /// Only in version 1: the number of files, including this one.
     #[serde(skip_serializing)]
     pub parts: usize,
-    /// The store's cluster ID, in hexadecimal.
+    /// The [cluster ID](crate::identity), in hexadecimal.
     pub cluster: String,
     /// Only such a backup is subject to the retention.
     pub scheduled: bool,
@@ -70,6 +70,8 @@ pub struct Summary {
     pub warnings: usize,
     /// Its Secrets cannot be restored without keys that it does not have.
     pub lacks_keys: bool,
+    /// Its cluster recorded it in its catalog before the commit.
+    pub in_catalog: bool,
 }
 
 #[derive(Debug)]
@@ -146,6 +148,11 @@ impl Place {
             true => Ok(None),
             false => Ok(Repository::open(self.files.clone(), &summary.repository_dir(), password)?),
         }
+    }
+
+    /// Where the key of a backup's repository is, for an error.
+    pub(super) fn keys_location(&self, summary: &Summary) -> String {
+        self.target.location(&format!("{}/keys", summary.repository_dir()))
     }
 
     /// The names of the repositories that skiff has created.

@@ -1,15 +1,16 @@
 //! Which volumes a backup copies together, and which objects the restore of a claim needs. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use skiff_proto::ObjectKey;
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod};
 use skiff_proto::storage::{self, FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE, Location};
+use skiff_proto::{ObjectKey, Timestamp};
 
 /// The annotation of a new volume until a restore has written its data.
 pub const RESTORING: &str = "skiff.dev/restoring";
+const MAX_NAMED_IMAGES: usize = 20;
 /// The kubelet reads the annotations that contain one of these.
 const POD_ANNOTATIONS: [&str; 2] = ["skiff.dev/backup-", "hook.backup.velero.io/command"];
 
@@ -30,6 +31,29 @@ pub struct Index {
     pub cluster_uid: Option<String>,
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The paths of the manifests of each other server. Earlier releases did not include them.
+    #[serde(default)]
+    pub server_manifests: Option<BTreeMap<String, Vec<String>>>,
+    /// The imported or otherwise pinned images that were in use.
+    #[serde(default)]
+    pub pinned_images: Vec<String>,
+}
+
+impl Index {
+    /// What no backup can hold, as a sentence.
+    pub fn not_included(&self) -> String {
+        let mut names =
+            self.pinned_images.iter().take(MAX_NAMED_IMAGES).cloned().collect::<Vec<_>>();
+        if self.pinned_images.len() > MAX_NAMED_IMAGES {
+            names.push(format!("and {} more", self.pinned_images.len() - MAX_NAMED_IMAGES));
+        }
+        let images =
+            if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+        format!(
+            "Not in the backup: imported images{images}, static pods, and the files in /etc/skiff."
+        )
+        .replace(char::is_control, " ")
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -38,6 +62,9 @@ pub struct Volume {
     /// `None` for a retained volume whose claim was deleted.
     pub claim: Option<PersistentVolumeClaim>,
     pub data: Data,
+    /// The newest modification time of its files. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub modified: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,7 +176,12 @@ pub fn volumes(all: Vec<PersistentVolume>, claims: &[PersistentVolumeClaim]) -> 
     let with_claim = |volume: PersistentVolume| {
         let claim = claims.iter().find(|claim| storage::is_kept_for(&volume, claim)).cloned();
         let is_passing = volume.metadata.deletion_timestamp.is_some() || is_restoring(&volume);
-        (claim.is_some() || !is_passing).then_some(Volume { volume, claim, data: Data::Unused })
+        (claim.is_some() || !is_passing).then_some(Volume {
+            volume,
+            claim,
+            data: Data::Unused,
+            modified: None,
+        })
     };
     all.into_iter().filter(is_local).filter_map(with_claim).collect()
 }
@@ -229,8 +261,15 @@ pub enum ClaimError {
         "the claim's volume is on node {0}. To restore it on another node, delete the claim and set --node-name"
     )]
     Bound(String),
+    #[error("the claim's node {0} no longer exists: run `{command}`", command = restore_lost())]
+    NodeGone(String),
     #[error("node {0} does not exist: choose another with --node-name")]
     NoNode(String),
+}
+
+/// The command for the claims that have no data.
+pub fn restore_lost() -> skiff_command::Command {
+    skiff_command::backup("restore --lost-claims")
 }
 
 /// The position of a volume with data in the index. `key` is its name, or that of its current or former claim.
@@ -310,10 +349,16 @@ pub fn restore_claim(
         return Err(ClaimError::Terminating);
     }
     let exists = |node: &str| now.nodes.iter().any(|name| name == node);
-    if now.claim.as_ref().is_some_and(|claim| !claim.spec.volume_name.is_empty()) {
+    // A claim whose volume was deleted can only be bound to one of the same name.
+    let lost = now.claim.as_ref().filter(|claim| storage::is_bound(claim) && now.volume.is_none());
+    if lost.is_none() && now.claim.as_ref().is_some_and(|claim| !claim.spec.volume_name.is_empty())
+    {
         let volume = now.volume.as_ref().filter(|v| is_local(v)).ok_or(ClaimError::OtherVolume)?;
         let home = node_of(volume).to_owned();
-        if !exists(&home) || node.is_some_and(|node| node != home) {
+        if !exists(&home) {
+            return Err(ClaimError::NodeGone(home));
+        }
+        if node.is_some_and(|node| node != home) {
             return Err(ClaimError::Bound(home));
         }
         let volume = volume.metadata.name.clone();
@@ -328,10 +373,15 @@ pub fn restore_claim(
         return Err(ClaimError::NoNode(node.to_owned()));
     }
     let claim = now.claim.as_ref().or(saved.claim.as_ref()).cloned().unwrap_or_default();
+    let mut volume = new_volume(&saved.volume, &claim, node, new_name);
+    if let Some(claim) = lost {
+        volume["metadata"]["name"] = json!(claim.spec.volume_name);
+        volume["spec"]["claimRef"]["uid"] = json!(claim.metadata.uid);
+    }
     Ok(ClaimPlan {
         node: node.to_owned(),
-        volume: new_name.to_owned(),
-        new_volume: Some(new_volume(&saved.volume, &claim, node, new_name)),
+        volume: lost.map_or(new_name, |claim| &claim.spec.volume_name).to_owned(),
+        new_volume: Some(volume),
         new_claim: now.claim.is_none().then(|| new_claim(&claim, new_name)),
     })
 }
@@ -394,6 +444,7 @@ pub mod tests {
             volume: volume.expect("a volume"),
             claim: claim.expect("a claim"),
             data: Data::Unused,
+            modified: None,
         }
     }
 
@@ -450,11 +501,11 @@ pub mod tests {
         let kept = plan(&bound("a"), None).expect("a plan");
         assert_eq!((&*kept.node, &*kept.volume, kept.new_volume), ("a", "pv-data", None));
         assert_eq!(plan(&bound("a"), Some("b")), Err(ClaimError::Bound("a".into())));
-        assert_eq!(plan(&bound("gone"), None), Err(ClaimError::Bound("gone".into())));
-        assert_eq!(
-            plan(&Observed { volume: None, ..bound("a") }, None),
-            Err(ClaimError::OtherVolume)
-        );
+        assert_eq!(plan(&bound("gone"), None), Err(ClaimError::NodeGone("gone".into())));
+        let lost = plan(&Observed { volume: None, ..bound("a") }, Some("b")).expect("a plan");
+        let volume = lost.new_volume.expect("a volume");
+        assert_eq!((&*lost.volume, lost.new_claim), ("pv-data", None));
+        assert_eq!(volume["spec"]["claimRef"]["uid"], "u");
 
         let deleted = Observed { nodes: nodes.clone(), ..Observed::default() };
         assert_eq!(plan(&deleted, None), Err(ClaimError::NoNode("gone".into())));

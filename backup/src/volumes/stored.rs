@@ -4,6 +4,8 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use skiff_archive::Sink;
+use skiff_proto::Timestamp;
+use skiff_proto::copies::{CopyKind, DataCopy};
 use skiff_restic::{Damage, Id, Lock, Node, Reader, Repository, Scope};
 
 use super::draft::SNAPSHOT_FILE;
@@ -51,6 +53,11 @@ impl Place {
     ) -> Result<Stored<'a>, BackupError> {
         progress.observe(&self.target);
         progress.begin("Reading the index of the backup".to_owned());
+        self.open_silently(name)
+    }
+
+    /// Like [`Self::open`], for one of several threads that share a progress line.
+    pub(super) fn open_silently<'a>(&'a self, name: &'a str) -> Result<Stored<'a>, BackupError> {
         let summary = self.summary(name)?;
         match (summary.encrypted, &self.passphrase) {
             (true, None) => return Err(BackupError::NoPassphrase),
@@ -96,8 +103,7 @@ impl Stored<'_> {
     fn open_trees(&self) -> Result<(Trees, serde_json::Value), BackupError> {
         let Self { place, summary, .. } = self;
         let Some(repository) = place.repository_of(summary)? else {
-            let keys = place.target.location(&format!("{}/keys", summary.repository_dir()));
-            return Err(BackupError::WrongPassphrase(keys));
+            return Err(BackupError::WrongPassphrase(place.keys_location(summary)));
         };
         let _lock = repository.locks(&place.owner).acquire(Scope::Shared).ok();
         let snapshot = repository.snapshot(summary.restic_snapshot)?;
@@ -171,6 +177,27 @@ impl Stored<'_> {
                 skiff_archive::decode(&mut self.open_file(&file).map_err(input)?, sink)
             }
             None => Err(input(BackupError::OnlyWhole)),
+        }
+    }
+
+    /// A small file of a backup in restic's format.
+    pub fn read_file(&mut self, path: &str) -> Result<Vec<u8>, BackupError> {
+        let trees = self.trees.as_mut().ok_or_else(|| BackupError::NoFile(path.to_owned()))?;
+        let mut content = Vec::new();
+        trees.copy_file(path, &mut content)?;
+        Ok(content)
+    }
+
+    /// The volume at this position of the index, as one of its claim's copies.
+    pub fn copy(&self, number: usize) -> DataCopy {
+        let volume = &self.index.volumes[number];
+        DataCopy {
+            kind: CopyKind::Backup,
+            id: self.name.to_owned(),
+            bytes: Some(volume.bytes()),
+            modified: volume.modified,
+            taken: Some(Timestamp::parse(&self.summary.created).unwrap_or_default()),
+            ..DataCopy::default()
         }
     }
 

@@ -6,13 +6,16 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use skiff_client::{DeleteOptions, Target, WriteOptions};
-use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim};
-use skiff_proto::node::volumes::{Request, TrashListing};
-use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
-use skiff_proto::storage::{self, TrashEntry};
+use skiff_proto::copies::{CopyKind, DataCopy};
+use skiff_proto::model::{ALL_NAMESPACES, PersistentVolume, PersistentVolumeClaim, Pod};
+use skiff_proto::node::volumes::{Request, TrashListing, VolumeDirectory};
+use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS};
+use skiff_proto::storage::{self, Location, TrashEntry};
 use skiff_proto::{ObjectKey, Quantity};
 
-use super::plan::{self, ClaimPlan, Data, Observed, Volume};
+use super::plan::{self, ClaimError, ClaimPlan, Data, Observed, Volume};
+use super::review::{Confirm, Review};
+use super::space::Write;
 use super::{BackupError, Cluster, Progress, format_bytes};
 
 const PARALLEL_NODES: usize = 32;
@@ -28,7 +31,11 @@ pub struct Trashed {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrashError {
-    #[error("the trash has no volume {0}: see `{list}`", list = skiff_command::admin("volume trash"))]
+    #[error(
+        "the trash has no volume {0}: see `{list}`, and `{copies}` for other copies",
+        list = skiff_command::admin("volume trash"),
+        copies = skiff_command::admin("volume copies -A")
+    )]
     NotFound(String),
     #[error(
         "the trash has several volumes of {0}, with the IDs {1}: see `{list}`, and give one ID",
@@ -43,6 +50,10 @@ pub enum TrashError {
         "claim {0} was not bound to its new volume, so the data is still in the trash: run the command again"
     )]
     NotBound(ObjectKey),
+    #[error(
+        "the claim is in use by pod {0}, so nothing was changed: add --restart-pods, or stop its pods first"
+    )]
+    InUse(ObjectKey),
 }
 
 /// The entries of all nodes, the oldest first, and an error for each node or disk that could not be read.
@@ -113,6 +124,61 @@ pub fn purge(cluster: &Cluster, Trashed { node, entry }: &Trashed) -> Result<(),
     cluster.request(node, Request::Purge { entry: &entry.id }).map(drop)
 }
 
+/// Moves a directory that no volume uses into its node's trash, and returns the ID of the entry.
+pub(super) fn collect(
+    cluster: &Cluster,
+    node: &str,
+    directory: &str,
+) -> Result<String, BackupError> {
+    cluster.request(node, Request::Collect { directory })
+}
+
+/// The directories with these IDs, which no volume uses. Each is described as the entry that [`in_trash`] makes of it.
+pub fn directories(cluster: &Cluster, ids: &[String]) -> Result<Vec<Trashed>, BackupError> {
+    let all = cluster.copies_in(ALL_NAMESPACES)?.unwrap_or_default();
+    let mut found = Vec::new();
+    for claim in &all.claims {
+        let is_wanted =
+            |copy: &&DataCopy| copy.kind == CopyKind::Unattached && ids.contains(&copy.id);
+        for copy in claim.copies.iter().filter(is_wanted) {
+            let mut entry =
+                TrashEntry { id: copy.id.clone(), replaced: true, ..TrashEntry::default() };
+            let reference = entry.volume.spec.claim_ref.get_or_insert_default();
+            reference.namespace.clone_from(&claim.namespace);
+            reference.name.clone_from(&claim.name);
+            found.push(Trashed { node: copy.node.clone(), entry });
+        }
+    }
+    Ok(found)
+}
+
+/// Moves one of [`directories`] into the trash. Any other entry is returned as it is.
+pub fn in_trash(cluster: &Cluster, trashed: &Trashed) -> Result<Trashed, BackupError> {
+    if VolumeDirectory::is_id(&trashed.entry.id) {
+        find(cluster, &trashed.node, &trashed.entry.id)
+    } else {
+        Ok(trashed.clone())
+    }
+}
+
+/// The entry with this ID. The ID of a directory has that moved into the trash first.
+pub(super) fn find(cluster: &Cluster, node: &str, id: &str) -> Result<Trashed, BackupError> {
+    let id = if VolumeDirectory::is_id(id) { collect(cluster, node, id)? } else { id.to_owned() };
+    let (entries, mut errors) = list(cluster, Some(node))?;
+    let found = entries.into_iter().find(|trashed| trashed.entry.id == id);
+    found.ok_or_else(|| {
+        errors.pop().unwrap_or_else(|| TrashError::NotFound(format!("with the ID {id}")).into())
+    })
+}
+
+/// The claim that gets an entry's data.
+pub struct Destination {
+    pub key: ObjectKey,
+    /// What the claim is created from if it does not exist. The default has the settings of the deleted volume.
+    pub template: Option<PersistentVolumeClaim>,
+    pub restart_pods: bool,
+}
+
 pub struct Undeleted {
     pub claim: ObjectKey,
     pub node: String,
@@ -120,18 +186,17 @@ pub struct Undeleted {
     pub replaced: Option<String>,
 }
 
-/// Gives an entry's data to its former claim, or to the claim `to`. A claim that does not exist is created.
+/// Gives an entry's data to a claim, which is created if it does not exist.
 pub fn undelete(
     cluster: &Cluster,
     source: &Trashed,
-    to: Option<&str>,
-    restart_pods: bool,
+    destination: &Destination,
     progress: &Progress,
 ) -> Result<Undeleted, BackupError> {
-    let (former, no_claim) =
-        (source.entry.claim(), || TrashError::NoClaim(source.entry.id.clone()));
-    let namespace = former.as_ref().map_or("default", |claim| &claim.namespace);
-    let key = to.map(|to| claim_key(to, namespace)).or(former.clone()).ok_or_else(no_claim)?;
+    let former = source.entry.claim();
+    let no_claim = || TrashError::NoClaim(source.entry.id.clone());
+    let key = destination.key.clone();
+    let restart_pods = destination.restart_pods;
     progress.begin(format!("Preparing claim {key}"));
     let claim: Option<PersistentVolumeClaim> = cluster.get(&claim_target(&key))?;
     let volume: Option<PersistentVolume> =
@@ -153,12 +218,18 @@ pub fn undelete(
     let random = skiff_kit::tls::random_text(16).map_err(std::io::Error::other)?;
     let node = volume.is_none().then_some(&*source.node);
     let observed = Observed { claim, volume, nodes: cluster.nodes()? };
-    let plan = plan::restore_claim(
-        &as_saved(&source.entry, &key),
-        &observed,
-        node,
-        &format!("restored-{random}"),
-    )?;
+    let mut saved = as_saved(&source.entry, &key);
+    saved.claim = destination.template.clone().or(saved.claim);
+    let plan = plan::restore_claim(&saved, &observed, node, &format!("restored-{random}"))?;
+    // The node would say so only after the copy.
+    if plan.node != source.node && !restart_pods {
+        let pods: Vec<Pod> = cluster.list(&PODS, &key.namespace)?;
+        let on_node: Vec<_> =
+            pods.into_iter().filter(|pod| pod.spec.node_name == plan.node).collect();
+        if let Err(ClaimError::InUse(pod)) = plan::check_unused(&key.name, &on_node) {
+            return Err(TrashError::InUse(ObjectKey::new(&key.namespace, pod)).into());
+        }
+    }
     bind(cluster, &key, &plan)?;
 
     let copy =
@@ -181,6 +252,49 @@ pub fn undelete(
     })
 }
 
+/// A copy that the user has chosen to undelete.
+pub struct Choice {
+    id: String,
+    former: Option<ObjectKey>,
+    pub to: ObjectKey,
+}
+
+impl Choice {
+    /// `to` is `[NAMESPACE/]NAME`. The default is the former claim.
+    pub fn new(Trashed { entry, .. }: &Trashed, to: Option<&str>) -> Result<Self, TrashError> {
+        let former = entry.claim();
+        let namespace = former.as_ref().map_or("default", |claim| &claim.namespace);
+        let to = to.map(|to| claim_key(to, namespace)).or(former.clone());
+        let to = to.ok_or_else(|| TrashError::NoClaim(entry.id.clone()))?;
+        Ok(Self { id: entry.id.clone(), former, to })
+    }
+}
+
+/// Says which newer copies an undelete passes over or replaces, and asks whether to continue.
+pub fn review(
+    cluster: &Cluster,
+    choices: &[Choice],
+    confirm: Confirm<'_>,
+    progress: &Progress,
+) -> Result<(), BackupError> {
+    let keys = choices.iter().flat_map(|Choice { to, former, .. }| former.iter().chain([to]));
+    let mut review = Review::new(cluster, keys.map(|key| key.namespace.clone()), progress)?;
+    let mut writes = Vec::new();
+    for Choice { to, id, .. } in choices {
+        let mut all = review.copies.claims.iter().flat_map(|claim| &claim.copies);
+        let Some(data) = all.find(|copy| copy.can_undelete() && copy.id == *id).cloned() else {
+            continue;
+        };
+        review.compare(to, &data, "");
+        let live = review.copies.of(to).and_then(|claim| claim.live()).unwrap_or(&data);
+        let node_path = Location::parse(&live.handle).and_then(|location| location.node_path);
+        let node_path = node_path.map(str::to_owned);
+        writes.push(Write { claim: to.clone(), node: live.node.clone(), node_path, data });
+    }
+    review.check_trash(&writes);
+    review.confirm(confirm)
+}
+
 fn claim_target(key: &ObjectKey) -> Target {
     Target::one(&PERSISTENT_VOLUME_CLAIMS, &key.namespace, &key.name)
 }
@@ -193,7 +307,7 @@ fn as_saved(entry: &TrashEntry, key: &ObjectKey) -> Volume {
     claim.spec.access_modes.clone_from(&spec.access_modes);
     claim.spec.resources.requests.clone_from(&spec.capacity);
     claim.spec.storage_class_name = Some(spec.storage_class_name.clone());
-    Volume { volume: entry.volume.clone(), claim: Some(claim), data: Data::Unused }
+    Volume { volume: entry.volume.clone(), claim: Some(claim), data: Data::Unused, modified: None }
 }
 
 /// Creates what the plan lacks, and waits until the claim has the new volume. That volume has no data

@@ -59,6 +59,21 @@ pub fn run(
     })
 }
 
+/// The text of each manifest by its path, for a backup that another server makes.
+pub async fn read_all(data_dir: PathBuf) -> std::io::Result<BTreeMap<String, String>> {
+    let path = data_dir.join("manifests");
+    Disks::of(&data_dir).check(&path).map_err(std::io::Error::other)?;
+    if !path.try_exists()? {
+        return Ok(BTreeMap::new());
+    }
+    let files = ManifestDir::new(&path, true)?.read().await?;
+    let with_name = |(name, text): (String, std::io::Result<String>)| match text {
+        Ok(text) => Ok((name, text)),
+        Err(error) => Err(std::io::Error::other(format!("read {name}: {error}"))),
+    };
+    files.into_iter().map(with_name).collect()
+}
+
 struct Document {
     file: String,
     object: Value,

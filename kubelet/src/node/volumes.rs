@@ -151,7 +151,14 @@ fn measure(
             .map_err(|error| FolderError::NodePath(path.to_owned(), error.desc().to_owned()))?;
         Ok((room(&dir, &deps.trash), has_quota(&dir)))
     };
-    paths.into_iter().map(|path| (path.clone(), measure(&path))).collect()
+    let measured: BTreeMap<_, _> =
+        paths.into_iter().map(|path| (path.clone(), measure(&path))).collect();
+    let usable = measured.iter().filter(|(_, result)| result.is_ok()).map(|(path, _)| &**path);
+    if let Err(error) = node_path::record_usable(&deps.config.root_dir, &usable.collect::<Vec<_>>())
+    {
+        tracing::debug!("cannot record the usable nodePaths: {error}");
+    }
+    measured
 }
 
 #[cfg(test)]

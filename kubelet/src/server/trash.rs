@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use skiff_client::{ListOptions, Target};
 use skiff_host::file;
 use skiff_kit::edge;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::node::volumes::TrashListing;
+use skiff_proto::resource::PERSISTENT_VOLUMES;
 use skiff_volume::directory::mounted_folder;
-use skiff_volume::transfer;
 use skiff_volume::trash::{MAX_ENTRY_BYTES, Trash};
 use skiff_volume::users::FENCE;
+use skiff_volume::{inventory, transfer};
 use tonic::body::Body;
 
 use super::pages::{TEXT, page};
@@ -51,6 +53,30 @@ impl VolumeEndpoint {
         let (entries, errors) = on_disk(&self.trash, |trash| Ok(trash.list_readable())).await?;
         let errors = errors.iter().map(ToString::to_string).collect();
         Ok(page(TEXT, TrashListing { entries, errors }.to_json()?))
+    }
+
+    pub(super) async fn inventory(&self, namespace: &str) -> Outcome {
+        let config = self.config.clone();
+        let namespace = namespace.to_owned();
+        let take = move |trash: &Trash| Ok(inventory::take(&config, trash, &namespace));
+        Ok(page(TEXT, serde_json::to_string(&on_disk(&self.trash, take).await?)?))
+    }
+
+    pub(super) async fn collect(self: Arc<Self>, directory: &str) -> Outcome {
+        // A list, because an agent responds to a `get` from its offline cache.
+        let all = Target::all(&PERSISTENT_VOLUMES, "");
+        let listed = self.api.list(&all, &ListOptions::default()).await?;
+        let volumes: Vec<PersistentVolume> =
+            listed.items.iter().map(|volume| volume.parse()).collect::<Result<_, _>>()?;
+        let id = directory.to_owned();
+        let endpoint = self.clone();
+        let entry = on_disk(&self.trash, move |trash| {
+            let Self { config, volumes_in_use, .. } = &*endpoint;
+            Ok(inventory::collect(config, trash, volumes_in_use, &volumes, &id)?)
+        })
+        .await?;
+        tracing::info!(entry, "moved a directory that no volume uses to the trash");
+        Ok(page(TEXT, entry))
     }
 
     pub(super) async fn purge(&self, entry: &str) -> Outcome {

@@ -104,6 +104,8 @@ impl VolumeEndpoint {
             Request::MoveRenew { volume, id } => Ok(self.renew_move(volume, id)),
             Request::MoveIn { volume, id } => self.receive(volume, id, body).await,
             Request::MoveEnd { volume, id } => self.end_move(volume, id).await,
+            Request::Inventory { namespace } => self.inventory(namespace).await,
+            Request::Collect { directory } => self.collect(directory).await,
         }
     }
 

@@ -8,8 +8,8 @@ use crate::flags::{Flags, quote};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Command {
-    /// The commands before the last pipe.
-    input: Option<Box<Command>>,
+    /// The commands before the last operator, and that operator.
+    before: Option<(Box<Command>, &'static str)>,
     program: &'static str,
     arguments: Flags,
 }
@@ -17,7 +17,7 @@ pub struct Command {
 impl Command {
     /// A program without a target, such as `printf`.
     pub fn new(program: &'static str) -> Self {
-        Self { input: None, program, arguments: Flags::default() }
+        Self { before: None, program, arguments: Flags::default() }
     }
 
     /// Adds constant words, such as `rollout undo` or `--force`.
@@ -43,19 +43,28 @@ impl Command {
     }
 
     /// Sends the output to `next`. Each command keeps its own target.
-    pub fn pipe(self, mut next: Self) -> Self {
-        let input = match next.input.take() {
-            Some(between) => self.pipe(*between),
-            None => self,
+    pub fn pipe(self, next: Self) -> Self {
+        self.join("|", next)
+    }
+
+    /// Runs `next` if this succeeds.
+    pub fn and_then(self, next: Self) -> Self {
+        self.join("&&", next)
+    }
+
+    fn join(self, operator: &'static str, mut next: Self) -> Self {
+        let before = match next.before.take() {
+            Some((between, last)) => (Box::new(self.join(operator, *between)), last),
+            None => (Box::new(self), operator),
         };
-        Self { input: Some(Box::new(input)), ..next }
+        Self { before: Some(before), ..next }
     }
 }
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(input) = &self.input {
-            write!(f, "{input} | ")?;
+        if let Some((before, operator)) = &self.before {
+            write!(f, "{before} {operator} ")?;
         }
         for variable in &self.arguments.variables {
             write!(f, "{variable} ")?;
@@ -109,6 +118,16 @@ mod tests {
         let reader = Command::new("sh").words("-c").arg("cat; echo \"$PLACE\"").with(&flags);
         let command = echo().arg("x").pipe(reader.pipe(Command::new("cat")));
         assert_eq!(run("sh", &command, &[]).as_deref(), Some("[x]a b\n"));
+    }
+
+    #[test]
+    fn a_pipeline_runs_only_after_a_success() {
+        let pipeline = || echo().arg("b").pipe(Command::new("cat"));
+        assert_eq!(
+            run("sh", &echo().arg("a").and_then(pipeline()), &[]).as_deref(),
+            Some("[a][b]")
+        );
+        assert_eq!(run("sh", &Command::new("false").and_then(pipeline()), &[]), None);
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub enum FolderError {
     #[error(transparent)]
     NotMounted(#[from] NotMounted),
     #[error(
-        "the volume's directory {} is missing on this node: restore it (mount its disk, finish its migration, or run `skiff backup restore --claim`), or delete the claim to start without its data", .folder.display()
+        "the volume's directory {} is missing on this node: mount its disk, finish its migration, or run `skiff backup restore --lost-claims`. `skiff volume copies` shows where its data is", .folder.display()
     )]
     Gone { folder: PathBuf, claim: Box<ObjectReference> },
     #[error(

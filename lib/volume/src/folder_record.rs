@@ -4,21 +4,54 @@
 //! So the host keeps a record, `<root>/folders/<folder>`, with the name of the volume that the folder was
 //! made for. It is written before the first container starts, and stays as long as the folder does. It is
 //! beside the kubelet's own files, since volumes may have a disk of their own. All of this blocks.
+//!
+//! `<root>/folder-volumes/HASH` has the volume's spec too. It shows whose data is in a directory for which
+//! the API no longer has a volume, as after the restore of a snapshot.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use skiff_host::file::{self, sync_entry};
+use skiff_host::file::{self, Survives, sync_entry};
+use skiff_kit::bounded;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::{FOLDER_MADE, Location, PROVISIONED_BY};
+use skiff_proto::{Model, ObjectMeta, fnv};
 
 use crate::config::Config;
 use crate::error::ADOPT;
 
+const MAX_SPEC_BYTES: usize = 1 << 20;
+
 /// The record of a volume's directory in a `nodePath`, where names are not unique on the node.
 pub fn node_path_record(root_dir: &Path, dir: &Path) -> PathBuf {
     root_dir.join("node-path-folders").join(dir.strip_prefix("/").unwrap_or(dir))
+}
+
+fn name_file(config: &Config, location: Option<Location<'_>>, dir: &Path) -> PathBuf {
+    match location.and_then(|location| location.node_path) {
+        Some(_) => node_path_record(&config.root_dir, dir),
+        None => config.root_dir.join("folders").join(dir.file_name().unwrap_or_default()),
+    }
+}
+
+fn spec_file(config: &Config, location: Option<Location<'_>>) -> PathBuf {
+    let hash = fnv::hash64(location.map(|location| location.handle()).unwrap_or_default());
+    config.root_dir.join("folder-volumes").join(format!("{hash:016x}"))
+}
+
+/// The volume that a directory was created for. It has only a name if an earlier release wrote the record.
+pub fn recorded_volume(
+    config: &Config,
+    location: Location<'_>,
+    dir: &Path,
+) -> Option<PersistentVolume> {
+    let name = fs::read_to_string(name_file(config, Some(location), dir)).ok()?;
+    let json = bounded::read(&spec_file(config, Some(location)), MAX_SPEC_BYTES).ok();
+    let volume = json.and_then(|json| PersistentVolume::from_json(&json).ok());
+    let volume = volume.filter(|volume| volume.metadata.name == name);
+    let metadata = ObjectMeta { name, ..ObjectMeta::default() };
+    Some(volume.unwrap_or(PersistentVolume { metadata, ..PersistentVolume::default() }))
 }
 
 /// Whether the API knows that the volume's folder was made. That record survives the loss of the host.
@@ -31,6 +64,7 @@ pub struct FolderRecord<'a> {
     volume: &'a PersistentVolume,
     folder: &'a Path,
     file: PathBuf,
+    spec_file: PathBuf,
     says: Says,
 }
 
@@ -49,10 +83,8 @@ impl<'a> FolderRecord<'a> {
         volume: &'a PersistentVolume,
         folder: &'a Path,
     ) -> io::Result<Self> {
-        let file = match Location::of(volume).and_then(|location| location.node_path) {
-            Some(_) => node_path_record(&config.root_dir, folder),
-            None => config.root_dir.join("folders").join(folder.file_name().unwrap_or_default()),
-        };
+        let file = name_file(config, Location::of(volume), folder);
+        let spec_file = spec_file(config, Location::of(volume));
         let says = match fs::read(&file) {
             Ok(name) if name == volume.metadata.name.as_bytes() => Says::ThisVolume,
             Ok(name) if name.is_empty() => {
@@ -64,7 +96,7 @@ impl<'a> FolderRecord<'a> {
             Err(why) if why.kind() == ErrorKind::NotFound => Says::Nothing,
             Err(why) => return Err(why),
         };
-        Ok(Self { volume, folder, file, says })
+        Ok(Self { volume, folder, file, spec_file, says })
     }
 
     /// Whether the volume has had its folder, so that a missing one means lost data.
@@ -106,6 +138,12 @@ impl<'a> FolderRecord<'a> {
     pub fn write(&self) -> io::Result<()> {
         // A volume written by hand may share the folder of another, which keeps it.
         let shares = self.is_by_hand() && self.says != Says::Nothing;
+        // A full disk must not keep a pod from its data.
+        if (!shares || self.says == Says::ThisVolume)
+            && let Err(error) = self.write_spec()
+        {
+            tracing::warn!("cannot write {}: {error}", self.spec_file.display());
+        }
         if shares || self.says == Says::ThisVolume {
             return Ok(());
         }
@@ -118,8 +156,20 @@ impl<'a> FolderRecord<'a> {
         sync_entry(&self.file)
     }
 
+    fn write_spec(&self) -> io::Result<()> {
+        let metadata = ObjectMeta { name: self.volume.metadata.name.clone(), ..Default::default() };
+        let spec = self.volume.spec.clone();
+        let json = serde_json::to_vec(&PersistentVolume { metadata, spec, ..Default::default() })?;
+        if fs::read(&self.spec_file).is_ok_and(|stored| stored == json) {
+            return Ok(());
+        }
+        file::create_dir_all(file::parent(&self.spec_file))?;
+        file::replace(&self.spec_file, &json, 0o600, Survives::PowerCut)
+    }
+
     /// For a folder that was removed.
     pub fn remove(self) -> io::Result<()> {
+        file::remove(&self.spec_file)?;
         file::remove(&self.file)
     }
 }

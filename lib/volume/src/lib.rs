@@ -2,9 +2,11 @@
 
 pub mod clone;
 pub mod config;
+mod contents;
 pub mod directory;
 pub mod error;
 pub mod folder_record;
+pub mod inventory;
 pub mod moves;
 pub mod node_path;
 pub mod quota;

@@ -5,10 +5,12 @@
 //! <nodePath>/skiff-volumes/         like <data-dir>/volumes
 //! <nodePath>/skiff-volumes/.owner   one line: the node's name, a space and the nodePath
 //! <root>/node-paths                 these lines, for each directory that the node has used
+//! <root>/node-paths-usable          one line for each nodePath that the node could use now
 //! ```
 //!
 //! The owner file keeps two nodes, or two paths to one directory, from sharing a trash.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -23,6 +25,7 @@ use crate::config::Config;
 use crate::error::FolderError;
 
 const RECORD_FILE: &str = "node-paths";
+const USABLE_FILE: &str = "node-paths-usable";
 const MAX_OWNER_BYTES: usize = 8 << 10;
 
 /// Held while the record and an owner file are written.
@@ -52,6 +55,22 @@ pub fn used(root_dir: &Path) -> Vec<Used> {
         Some(Used { node_path: line.split_once(' ')?.1.to_owned(), owner: line.to_owned() })
     };
     record.lines().filter_map(parse).collect()
+}
+
+/// Each `nodePath` that the node has used or could use, for a program that copies the node.
+pub fn known(root_dir: &Path) -> BTreeSet<String> {
+    let usable = fs::read_to_string(root_dir.join(USABLE_FILE)).unwrap_or_default();
+    let usable = usable.lines().filter(|line| !line.is_empty()).map(str::to_owned);
+    used(root_dir).into_iter().map(|used| used.node_path).chain(usable).collect()
+}
+
+/// Writes only if a path is not known yet.
+pub fn record_usable(root_dir: &Path, paths: &[&str]) -> io::Result<()> {
+    let known = known(root_dir);
+    if paths.iter().all(|path| known.contains(*path)) {
+        return Ok(());
+    }
+    write_line(&root_dir.join(USABLE_FILE), &paths.join("\n"))
 }
 
 pub fn volumes_dir(node_path: &str) -> PathBuf {

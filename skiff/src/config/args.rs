@@ -20,7 +20,7 @@ use super::oidc::OidcArgs;
 use super::restart::RestartArgs;
 use super::service_accounts::ServiceAccountArgs;
 use super::snapshots::SnapshotArgs;
-use super::{Over, S3Args, file, joined, over};
+use super::{Over, S3Args, file, joined, over, saved};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
@@ -52,6 +52,9 @@ pub struct ServerArgs {
     /// The address by which this machine reaches the servers that it joins; counts where the flags say nothing.
     #[arg(skip)]
     pub towards: Option<IpAddr>,
+    /// The keys that the command line and the configuration file set, with their values as text.
+    #[arg(skip)]
+    pub given: saved::Settings,
     #[command(flatten)]
     pub listen: ListenArgs,
     #[command(flatten)]
@@ -122,7 +125,7 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub restart: RestartArgs,
 }
-over!(ServerArgs: config server join agent_token force_new_cluster regenerate_missing_keys machine folders towards listen api api_virtual_ip service_accounts oidc audit admission encryption
+over!(ServerArgs: config server join agent_token force_new_cluster regenerate_missing_keys machine folders towards given listen api api_virtual_ip service_accounts oidc audit admission encryption
     store_listen_port store_peer_port store_engine snapshots backups s3 datastore pod_range shares backend services
     load_balancer_pool pods rules edge acme groups disable disable_agent restart);
 
@@ -138,12 +141,25 @@ impl ServerArgs {
         Self { config: file::locate(self.config.clone()), ..self }.with_file()
     }
 
+    /// Like `load`, for a server that starts.
+    pub fn load_for_start(self) -> anyhow::Result<Self> {
+        let given = saved::given(file::locate(self.config.clone()).as_deref());
+        Self { given, ..self.load()? }.with_restored()
+    }
+
     /// The keys of this host's server, for the defaults of other commands.
     pub fn server_keys() -> anyhow::Result<ServerKeys> {
         let config = file::locate(None).or_else(file::of_package);
+        let names = config.as_deref().map(saved::file_keys).unwrap_or_default();
         let Self { folders, snapshots, s3, .. } = Self { config, ..Self::default() }.with_file()?;
         let SnapshotArgs { snapshot_dir, snapshot_passphrase_file, .. } = snapshots;
-        Ok(ServerKeys { data_dir: folders.data_dir, snapshot_dir, snapshot_passphrase_file, s3 })
+        Ok(ServerKeys {
+            data_dir: folders.data_dir,
+            snapshot_dir,
+            snapshot_passphrase_file,
+            s3,
+            names,
+        })
     }
 
     /// With what the cluster had when this server joined. What may change in a running cluster, this server's own flags

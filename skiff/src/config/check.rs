@@ -67,7 +67,7 @@ impl CheckArgs {
             rules: self.rules,
             ..ServerArgs::default()
         };
-        let flags = flags.load()?;
+        let flags = flags.load()?.with_restored()?;
         let data_dir =
             std::path::absolute(flags.folders.data_dir.as_deref().unwrap_or(Path::new(DATA_DIR)))?;
         let servers = flags.server.clone();

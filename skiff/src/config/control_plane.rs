@@ -95,6 +95,8 @@ impl ControlPlane {
         let snapshots = snapshots::checked(flags, s3, &dirs.data_dir, datastore.is_some(), faults);
         let apiserver = ApiServer::new(args, common, faults);
         let signing_duration = lifetime(args.api.cluster_signing_duration.as_deref(), faults);
+        let shared =
+            shared_settings(args, common, apiserver.base.node_port_range, signing_duration);
         let settings = Arc::new(ServerSettings {
             data_dir: dirs.data_dir.clone(),
             node_name: common.node_name.clone(),
@@ -105,7 +107,8 @@ impl ControlPlane {
             api_names: apiserver::names(args, common),
             signing_duration,
             external_datastore: datastore.is_some(),
-            shared: shared_settings(args, common, apiserver.base.node_port_range, signing_duration),
+            saved: super::saved::to_save(args, &shared),
+            shared,
         });
         let embedded = Embedded {
             settings: settings.clone(),

@@ -45,7 +45,7 @@ pub fn read<T: Args>(path: &Path, machine: fn(&mut T) -> &mut MachineArgs) -> an
     Ok(flags)
 }
 
-fn entries<T: DeserializeOwned>(text: &str) -> anyhow::Result<BTreeMap<String, T>> {
+pub(super) fn entries<T: DeserializeOwned>(text: &str) -> anyhow::Result<BTreeMap<String, T>> {
     let options = serde_saphyr::options! { emit_comments: false };
     let mut documents: Vec<Option<_>> = serde_saphyr::from_multiple_with_options(text, options)
         .map_err(|error| {

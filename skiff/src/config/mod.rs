@@ -34,6 +34,7 @@ mod ports;
 mod restart;
 pub mod roles;
 mod runtime;
+pub mod saved;
 mod service_accounts;
 mod snapshots;
 pub mod standalone;

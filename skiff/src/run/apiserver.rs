@@ -62,7 +62,11 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
             servers: members.clone().map(|members| members as Arc<dyn Servers>),
             authorities: Some(Arc::new(rotator)),
         };
+        let data_dir = settings.data_dir.clone();
         let core = Config {
+            manifests: Some(Arc::new(move || {
+                Box::pin(skiff_cluster::manifests::read_all(data_dir.clone()))
+            })),
             keyring,
             servers: Some(inputs.servers),
             has_majority: members
@@ -83,7 +87,7 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
         let api = core.as_user(authn::User::server());
         tokio::select! {
             served = skiff_apiserver::serve(core, listener, tls, part.shutdown) => Ok(served?),
-            Err(why) = ranges::check(&*api, &settings.node_name, services, pods) => Err(why),
+            Err(why) = ranges::check(&*api, &settings, services, pods) => Err(why),
         }
     })
 }

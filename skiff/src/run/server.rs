@@ -39,7 +39,7 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
 }
 
 async fn run_claimed(args: ServerArgs, lifecycle: &mut Lifecycle) -> anyhow::Result<()> {
-    let mut args = args.load()?;
+    let mut args = args.load_for_start()?;
     let kubeconfig = args.api.write_kubeconfig.as_ref();
     skiff_command::set_node(args.folders.flags().path("--write-kubeconfig", kubeconfig));
     args.towards = towards(&args.server);

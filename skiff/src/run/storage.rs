@@ -83,6 +83,7 @@ pub fn embedded(
         // No other component starts before this snapshot is complete.
         let started = async {
             if has_quorum.await.is_ok() {
+                skiff_backup::identity::refresh(&store, data_dir).await;
                 if let Some(settings) = config.snapshots() {
                     schedule::save_before_upgrade(settings, store.clone(), had_data).await;
                 }
@@ -170,8 +171,15 @@ pub fn snapshots(
         part.ready()();
         let backups = config.backups();
         let node = (config.settings.node_name.clone(), backups.is_some());
-        let snapshots =
-            schedule::run(config.snapshots(), node, store.clone(), api.as_admin(), problem);
+        let data_dir = config.settings.data_dir.clone();
+        let snapshots = schedule::run(
+            config.snapshots(),
+            node,
+            data_dir,
+            store.clone(),
+            api.as_admin(),
+            problem,
+        );
         let backups =
             backups.map(|settings| schedule::backups::run(settings, store, api.as_admin()));
         let running = futures_util::future::join_all([snapshots].into_iter().chain(backups));

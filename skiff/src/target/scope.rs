@@ -75,7 +75,9 @@ pub fn of(line: &CommandLine) -> Option<Scope> {
         "snapshot status" if names_place || names_file() => Scope::Files,
         "backup list" | "backup verify" | "backup prune" if !line.has("s3") => Scope::Files,
         "backup restore" if line.has("to_dir") => Scope::Files,
-        "backup restore" if has_any(&["claim", "object", "namespace"]) => Scope::Node(OnServer),
+        "backup restore" if has_any(&["claim", "object", "namespace", "lost_claims"]) => {
+            Scope::Node(OnServer)
+        }
         "backup restore" | "snapshot restore" => {
             Scope::Node(Unsupported(Alternative::PartialRestore))
         }

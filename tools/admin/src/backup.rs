@@ -16,8 +16,8 @@ use skiff_backup::snapshot::Source;
 use skiff_backup::status;
 use skiff_backup::target::Target;
 use skiff_backup::volumes::{
-    self, BackupError, CreateRequest, Exclusion, Listed, Place, Progress, Pruned, Summary,
-    Timeouts, format_bytes,
+    self, BackupError, Cluster, CreateRequest, Exclusion, Listed, Place, Progress, Pruned, Risk,
+    Summary, Timeouts, format_bytes,
 };
 use skiff_cli::out::{print, tell};
 use skiff_cli::table;
@@ -51,7 +51,7 @@ enum BackupCommand {
     List(ListArgs),
     /// Read and check every part of a backup, without restoring it
     Verify(VerifyArgs),
-    /// Restore a backup on a new server, or a namespace, an object or a claim in a running cluster
+    /// Restore a backup on a new server, or lost claims, a namespace, an object or a claim in a running cluster
     Restore(RestoreArgs),
     /// Delete backups, also unfinished ones
     Delete(DeleteArgs),
@@ -176,6 +176,10 @@ impl PlaceArgs {
         let target =
             target.context("set --dir, --s3 or --s3-bucket to the place of the backups")?;
         Ok(target.absolute().check_mounted(data_dir)?)
+    }
+
+    fn is_set(&self) -> bool {
+        self.dir.is_some() || self.s3.is_set()
     }
 
     fn open(
@@ -349,6 +353,7 @@ async fn delete(args: DeleteArgs, server: ServerFile) -> anyhow::Result<()> {
         print(format_args!("Deleted backup {name}\n"));
         forget(&args.data_dir, &locations).await;
     }
+    update_catalog(place.clone(), args.data_dir).await;
     if let Err(error) = prune(place).await {
         eprintln!(
             "Warning: the data stays until `{}` succeeds: {error}",
@@ -369,6 +374,22 @@ async fn prune(place: Arc<Place>) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Does nothing on a host without a running server.
+async fn update_catalog(place: Arc<Place>, data_dir: PathBuf) {
+    let updated = with_progress(move |progress| {
+        let cluster = Cluster::connect(&data_dir, progress.interrupt.clone());
+        match (cluster, node_name::stored(&data_dir)) {
+            (Ok(cluster), Some(node)) => place.update_catalog(&cluster, &node, &data_dir),
+            _ => Ok(()),
+        }
+    });
+    if let Err(error) = updated.await {
+        eprintln!(
+            "Warning: the cluster may still list the deleted backup among a claim's copies: {error}"
+        );
+    }
 }
 
 /// The command also works on a host without a server.
@@ -411,10 +432,10 @@ pub async fn with_progress<T: Send + 'static>(
     }
 }
 
-/// Keeps the progress from overwriting a question.
-fn without_progress<T>(progress: &Progress, ask: impl FnOnce() -> T) -> T {
+/// Asks unless the user has given `--yes`, and keeps the progress from overwriting the question.
+pub fn confirm(yes: bool, risk: Risk, progress: &Progress) -> bool {
     progress.begin(String::new());
-    ask()
+    yes || crate::confirm::confirm(risk)
 }
 
 /// On a terminal, it replaces the current line.

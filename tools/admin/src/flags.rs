@@ -22,6 +22,12 @@ impl<T> Over for Vec<T> {
     }
 }
 
+impl<K, V> Over for std::collections::BTreeMap<K, V> {
+    fn over(self, file: Self) -> Self {
+        if self.is_empty() { file } else { self }
+    }
+}
+
 impl Over for bool {
     fn over(self, file: Self) -> Self {
         self || file

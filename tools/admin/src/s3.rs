@@ -86,6 +86,8 @@ pub struct ServerKeys {
     pub snapshot_dir: Option<PathBuf>,
     pub snapshot_passphrase_file: Option<PathBuf>,
     pub s3: S3Args,
+    /// Of all keys in the file.
+    pub names: Vec<String>,
 }
 
 /// Reads them. A command calls it only when it needs a default, so that it works with a broken file.

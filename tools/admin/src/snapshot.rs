@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use skiff_backup::identity;
 use skiff_backup::sealed::Passphrase;
 use skiff_backup::snapshot::name::{Name, Reason};
 use skiff_backup::snapshot::retention::Owner;
@@ -21,6 +22,7 @@ use skiff_proto::{Timestamp, duration};
 use skiff_store::{Config, Identity, InitialMember, SnapshotStatus};
 use tokio::task::spawn_blocking;
 
+use crate::restored_settings;
 use crate::s3::{S3Args, ServerFile, ServerKeys};
 use crate::store_client::{StoreClientArgs, data_dir_flag};
 
@@ -211,7 +213,7 @@ pub async fn run(args: SnapshotArgs, server: ServerFile) -> anyhow::Result<i32> 
 fn owner(data_dir: &Path) -> Owner {
     let member = std::fs::read(data_dir.join("store/member")).unwrap_or_default();
     serde_json::from_slice::<Identity>(&member).map_or(Owner::Unknown, |member| Owner::Server {
-        cluster_id: member.cluster_id,
+        cluster_id: identity::of(data_dir, member.cluster_id),
         node: node_name::stored(data_dir).unwrap_or(member.name),
     })
 }
@@ -339,14 +341,15 @@ async fn save(args: SaveArgs, server: ServerFile) -> anyhow::Result<()> {
     let source = Source { data_dir: data_dir.clone(), store: store.options()?, store_only };
     let node = node_name::stored(&data_dir).unwrap_or_else(|| "store".to_owned());
     let name = |status: &SnapshotStatus| {
-        name.clone().unwrap_or_else(|| Name::new(&node, Reason::Manual, status).to_string())
+        name.clone()
+            .unwrap_or_else(|| Name::new(&node, Reason::Manual, status, &data_dir).to_string())
     };
     let saved = snapshot::save(&source, &target, &name, passphrase.as_ref()).await?;
     saved.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     // Without the keys, the file alone cannot restore the cluster.
     if !store_only && !saved.may_be_stale {
-        let entry =
-            Entry::new(Kind::Manual, &node, Some(saved.status.cluster_id), &target, &saved.name);
+        let cluster_id = identity::of(&data_dir, saved.status.cluster_id);
+        let entry = Entry::new(Kind::Manual, &node, Some(cluster_id), &target, &saved.name);
         let recorded = async { status::record(&*status::local_api(&data_dir).await?, entry).await };
         if let Err(error) = recorded.await {
             eprintln!("Warning: `skiff status` will not show this snapshot: {error}");
@@ -389,6 +392,10 @@ fn restore(args: RestoreArgs, server: ServerFile) -> anyhow::Result<()> {
     let restored =
         opened.restore(RestoreRequest { store, store_only, bump_revision, mark_compacted })?;
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    if !store_only {
+        let lines = restored_settings::describe(&opened.settings(&data_dir)?, &data_dir, server);
+        lines.iter().for_each(|line| eprintln!("{line}"));
+    }
     print(format_args!(
         "Restored revision {} to {} as member {:x} of cluster {:x}\n",
         opened.status.revision,

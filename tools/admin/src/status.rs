@@ -10,6 +10,8 @@ use skiff_client::Api;
 use skiff_cluster::manifests::kept::Kept;
 use skiff_cluster::node::holder::rejected_address;
 use skiff_cluster::server_conditions;
+use skiff_inspect::claim_data;
+use skiff_inspect::copies::Restore;
 use skiff_inspect::quorum::{data_differs, has_quorum, is_healthy, local_verdict, state, verdict};
 use skiff_inspect::why::{self, Cause};
 use skiff_proto::grpc::join::Server;
@@ -22,7 +24,7 @@ use skiff_proto::status::reason;
 pub struct StatusArgs {}
 
 /// Returns 1 if nothing can be written, if a server or a node is down, if a built-in component
-/// cannot do its job, or if a certificate has expired that skiff cannot renew.
+/// cannot do its job, if a claim has no data, or if a certificate has expired that skiff cannot renew.
 pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
@@ -94,6 +96,11 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     has_failure |= print_expiry(&expiry);
     for what in notes.unchecked {
         print(format_args!("Not checked: {}\n", what.replace(char::is_control, " ")));
+    }
+    let claims = claim_data::check(&*api, Restore { is_local: global.local.is_some() }).await;
+    has_failure |= !claims.failures.is_empty();
+    for line in claims.failures.iter().chain(&claims.warnings) {
+        print(format_args!("{line}\n"));
     }
     match skiff_inspect::backups::read(&*api).await {
         Ok(summary) => {

@@ -1,4 +1,6 @@
-//! `skiff volume`: moves `skiff-local` volumes, and manages the trash of deleted ones.
+//! `skiff volume`: moves `skiff-local` volumes, lists their copies, and manages the trash of deleted ones.
+
+mod copies;
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -6,13 +8,14 @@ use std::time::SystemTime;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use skiff_backup::volumes::moves::{self, Request};
-use skiff_backup::volumes::trash::{self, Trashed, Undeleted};
+use skiff_backup::volumes::trash::{self, Choice, Destination, Trashed, Undeleted};
 use skiff_backup::volumes::{BackupError, Cluster, Progress, format_bytes};
 use skiff_cli::out::{print, tell};
 use skiff_cli::{Global, connect, table};
+use skiff_proto::node::volumes::VolumeDirectory;
 use skiff_proto::{ObjectKey, duration};
 
-use crate::backup::with_progress;
+use crate::backup::{confirm, with_progress};
 
 #[derive(Debug, Args)]
 pub struct VolumeArgs {
@@ -25,6 +28,8 @@ pub struct VolumeArgs {
 
 #[derive(Debug, Subcommand)]
 enum VolumeCommand {
+    /// List every copy of the data of claims, with the newest first: in volumes, trashes and backups
+    Copies(copies::CopiesArgs),
     /// Move claims with their data to another node
     Move(MoveArgs),
     #[command(flatten)]
@@ -42,6 +47,9 @@ struct MoveArgs {
     /// If pods use a claim, stop them during the copy and replace them afterwards, instead of failing
     #[arg(long)]
     restart_pods: bool,
+    /// Do not ask after a warning
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -56,7 +64,7 @@ enum TrashCommand {
 
 #[derive(Debug, Args)]
 struct UndeleteArgs {
-    /// The former claim as [NAMESPACE/]NAME, or an ID that `skiff volume trash` shows
+    /// The former claim as [NAMESPACE/]NAME, or an ID that `skiff volume trash` or `skiff volume copies` shows
     #[arg(required = true, value_name = "CLAIM")]
     names: Vec<String>,
     /// Give the data to this claim instead of the former one. The default namespace is the former one
@@ -65,11 +73,14 @@ struct UndeleteArgs {
     /// If pods use the claim, restart their containers on the undeleted data instead of failing
     #[arg(long)]
     restart_pods: bool,
+    /// Do not ask after a warning, and continue even if newer data could be erased
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
 struct PurgeArgs {
-    /// The former claim as [NAMESPACE/]NAME, or an ID that `skiff volume trash` shows
+    /// The former claim as [NAMESPACE/]NAME, or an ID that `skiff volume trash` or `skiff volume copies` shows
     #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "CLAIM")]
     names: Vec<String>,
     /// Erase everything that `skiff volume trash` lists
@@ -83,6 +94,13 @@ pub async fn run(global: &Global, VolumeArgs { node, command }: VolumeArgs) -> a
             ensure!(node.is_none(), "--node does not apply to move: set the target with --to");
             move_claims(global, args).await.map(|()| 0)
         }
+        VolumeCommand::Copies(args) => {
+            ensure!(
+                node.is_none(),
+                "--node does not apply to copies, which lists those of all nodes"
+            );
+            copies::run(global, args).await
+        }
         VolumeCommand::InTrash(command) => in_trash(global, node, command).await,
     }
 }
@@ -95,7 +113,8 @@ async fn move_claims(global: &Global, args: MoveArgs) -> anyhow::Result<()> {
     with_progress(move |progress| {
         let (cluster, node) = (Cluster::new(api, rest, progress.interrupt.clone()), &args.to);
         let request = Request { claims: &claims, node, restart_pods: args.restart_pods };
-        moves::move_claims(&cluster, &request, progress, |claim, source| match source {
+        let confirm = |risk| confirm(args.yes, risk, progress);
+        moves::move_claims(&cluster, &request, &confirm, progress, |claim, source| match source {
             Some(source) => say(&format!("Moved claim {claim} from node {source} to node {node}")),
             None => say(&format!("Claim {claim} is already on node {node}")),
         })
@@ -117,7 +136,15 @@ async fn in_trash(
     with_progress(move |progress| {
         let cluster = Cluster::new(api, rest, progress.interrupt.clone());
         progress.begin("Reading the trash of the nodes".to_owned());
-        let (all, errors) = trash::list(&cluster, node.as_deref())?;
+        let (mut all, errors) = trash::list(&cluster, node.as_deref())?;
+        let names = match &command {
+            TrashCommand::Trash => &[][..],
+            TrashCommand::Undelete(UndeleteArgs { names, .. })
+            | TrashCommand::Purge(PurgeArgs { names, .. }) => names,
+        };
+        if names.iter().any(|name| VolumeDirectory::is_id(name)) {
+            all.extend(trash::directories(&cluster, names)?);
+        }
         errors.iter().for_each(|error| progress.warn(&format!("cannot read the trash of {error}")));
         let select = |names: &[String]| -> Result<Vec<_>, _> {
             let mut selected = names
@@ -152,7 +179,11 @@ async fn in_trash(
         match command {
             TrashCommand::Trash => show(&listed, errors.is_empty()),
             TrashCommand::Purge(PurgeArgs { all: true, .. }) => purge(&cluster, &listed, progress)?,
-            TrashCommand::Purge(args) => purge(&cluster, &select(&args.names)?, progress)?,
+            TrashCommand::Purge(args) => {
+                let selected = select(&args.names)?;
+                purge(&cluster, &selected, progress)?;
+                warn_of_remaining(&all, &selected, progress);
+            }
             TrashCommand::Undelete(args) => {
                 return undelete(&cluster, &select(&args.names)?, &args, progress).map(|()| Ok(0));
             }
@@ -194,7 +225,7 @@ fn show(listed: &[&Trashed], is_complete: bool) {
             format_bytes(entry.bytes),
             reason.to_owned(),
             entry.deleted.to_string(),
-            duration::human(left),
+            if entry.pinned { "<never>".to_owned() } else { duration::human(left) },
         ];
         cells.map(|cell| cell.replace(char::is_control, " ")).to_vec()
     };
@@ -213,10 +244,23 @@ fn show(listed: &[&Trashed], is_complete: bool) {
 fn purge(cluster: &Cluster, selected: &[&Trashed], progress: &Progress) -> Result<(), BackupError> {
     selected.iter().try_for_each(|trashed| {
         progress.begin(format!("Erasing {}", format_bytes(trashed.entry.bytes)));
-        trash::purge(cluster, trashed)?;
+        trash::purge(cluster, &trash::in_trash(cluster, trashed)?)?;
         say(&format!("Erased {} on node {}", trashed.entry, trashed.node));
         Ok(())
     })
+}
+
+/// The name of a claim does not select the files that a restore, an undelete or a move has left.
+fn warn_of_remaining(all: &[Trashed], purged: &[&Trashed], progress: &Progress) {
+    for Trashed { entry, .. } in all {
+        let is_related =
+            |purged: &&Trashed| entry.claim().is_some() && purged.entry.claim() == entry.claim();
+        if purged.iter().any(is_related) && purged.iter().all(|purged| purged.entry.id != entry.id)
+        {
+            let purge = skiff_command::admin("volume purge").arg(&entry.id);
+            progress.warn(&format!("the trash still has {entry}: to erase it too, run `{purge}`"));
+        }
+    }
 }
 
 fn undelete(
@@ -225,13 +269,19 @@ fn undelete(
     args: &UndeleteArgs,
     progress: &Progress,
 ) -> Result<(), BackupError> {
-    selected.iter().try_for_each(|trashed| {
+    let choices = selected.iter().map(|trashed| Choice::new(trashed, args.to.as_deref()));
+    let choices = choices.collect::<Result<Vec<_>, _>>()?;
+    trash::review(cluster, &choices, &|risk| confirm(args.yes, risk, progress), progress)?;
+    for (trashed, choice) in selected.iter().zip(choices) {
+        let destination =
+            Destination { key: choice.to, template: None, restart_pods: args.restart_pods };
+        let source = trash::in_trash(cluster, trashed)?;
         let Undeleted { claim, node, replaced } =
-            trash::undelete(cluster, trashed, args.to.as_deref(), args.restart_pods, progress)?;
+            trash::undelete(cluster, &source, &destination, progress)?;
         say(&format!("Undeleted claim {claim} on node {node}"));
         if let Some(id) = replaced {
             say(&format!("The files that it had until now are in the trash, with the ID {id}"));
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }

@@ -6,6 +6,7 @@ use skiff_client::{Api, ListOptions, Target};
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::grpc::join::{CheckWritesRequest, ClusterRequest, Server, ServersRequest};
 use skiff_proto::model::Node;
+use skiff_proto::node::predates_restore;
 use skiff_proto::{Status, resource};
 
 use crate::Global;
@@ -53,12 +54,6 @@ pub async fn silent_since_restore(global: &Global, api: &dyn Api) -> anyhow::Res
     let silent =
         silent.filter(|lease| predates_restore(revision(lease.resource_version()), current, epoch));
     Ok(silent.map(|lease| lease.name().to_owned()).collect())
-}
-
-/// A recovery raises the revision to its epoch, and by at least a billion. After two recoveries in a
-/// few minutes, the revision is therefore ahead of the next epoch.
-fn predates_restore(written: u64, current: u64, epoch: u64) -> bool {
-    current >= epoch && (written < epoch || current.saturating_sub(written) >= 1_000_000_000)
 }
 
 /// Each machine and its version, as far as this user may know.

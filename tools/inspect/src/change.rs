@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use skiff_command::{Command, deferred};
 use skiff_kit::text::differing_lines;
 use skiff_proto::model::{Change, EndedPod, FieldChange};
+use skiff_proto::recreate;
 
 const MAX_VALUE_CHARS: usize = 160;
 const MAX_SHORT_UNDO_BYTES: usize = 400;
@@ -111,7 +112,7 @@ fn ending(pod: &EndedPod) -> Vec<String> {
 }
 
 /// JSON that a terminal shows as it is.
-fn printable(value: &Value) -> String {
+pub(crate) fn printable(value: &Value) -> String {
     let escape = |c: char| match c.is_control() || c == '`' {
         true => format!("\\u{:04x}", u32::from(c)),
         false => c.to_string(),
@@ -132,6 +133,17 @@ pub enum NoUndo {
         "its old content was not recorded, because it was too large or belongs to a controller"
     )]
     NotRecorded,
+    #[error("the history lacks the objects and the data that were deleted with it")]
+    Namespace,
+    /// `crate::undo` looks for that data.
+    #[error("the claim would not get its data back")]
+    ClaimData,
+}
+
+/// The command that creates a deleted object from `manifest`.
+pub(crate) fn create(change: &Change, manifest: &Value) -> Command {
+    let print = Command::new("printf").words("%s").arg(printable(manifest));
+    print.pipe(deferred(&change.namespace, "create -f -"))
 }
 
 /// The patch tests each field first, so it fails if the field has changed again.
@@ -139,9 +151,14 @@ pub fn undo(change: &Change) -> Result<Command, NoUndo> {
     let reason = if change.resource == "secrets" { NoUndo::Secret } else { NoUndo::NotRecorded };
     if change.name.contains(|c: char| c.is_control() || c == '`') {
         return Err(NoUndo::NotRecorded);
-    } else if let Some(manifest) = &change.manifest {
-        let print = Command::new("printf").words("%s").arg(printable(manifest));
-        return Ok(print.pipe(deferred(&change.namespace, "create -f -")));
+    } else if change.resource == "namespaces" && change.verb == Change::DELETE {
+        return Err(NoUndo::Namespace);
+    } else if let Some(recorded) = &change.manifest {
+        if change.resource == "persistentvolumeclaims" && recorded["spec"]["volumeName"].is_string()
+        {
+            return Err(NoUndo::ClaimData);
+        }
+        return Ok(create(change, &recreate::manifest(&change.resource, recorded.clone())));
     } else if change.verb == Change::CREATE {
         return Ok(command(change, "delete"));
     } else if change.fields.is_empty()
@@ -167,7 +184,9 @@ pub fn undo(change: &Change) -> Result<Command, NoUndo> {
 pub fn short_undo(change: &Change) -> String {
     match undo(change).map(|command| command.to_string()) {
         Ok(command) if command.len() <= MAX_SHORT_UNDO_BYTES => command,
-        Ok(_) => command(change, "history").words("--undo").pipe(Command::new("sh")).to_string(),
+        Ok(_) | Err(NoUndo::ClaimData) => {
+            command(change, "history").words("--undo").pipe(Command::new("sh")).to_string()
+        }
         Err(_) => String::new(),
     }
 }

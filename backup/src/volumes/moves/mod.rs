@@ -17,11 +17,15 @@ use skiff_proto::resource::{
     NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, REPLICA_SETS, STATEFUL_SETS,
     STORAGE_CLASSES,
 };
+use skiff_proto::storage::Location;
 
 use self::plan::Observed;
 pub use self::plan::{MoveError, Request};
+pub(super) use self::plan::{claims_of, commit, placement_obstacle};
 use super::cluster::{CHANGE_TIMEOUT, Lines};
 use super::plan::node_of;
+use super::review::{Confirm, Review};
+use super::space::Write;
 use super::{BackupError, Cluster, Progress, format_bytes};
 
 /// Longer than a node waits for its own cleanup.
@@ -49,12 +53,20 @@ impl Move<'_> {
 pub fn move_claims(
     cluster: &Cluster,
     request: &Request<'_>,
+    confirm: Confirm<'_>,
     progress: &Progress,
     on_done: impl Fn(&ObjectKey, Option<&str>),
 ) -> Result<(), BackupError> {
     progress.begin("Checking the claims and the nodes".to_owned());
-    let (observed, mut moves) = (observe(cluster, request)?, Vec::new());
+    let observed = observe(cluster, request)?;
+    let namespaces = request.claims.iter().map(|claim| claim.namespace.clone());
+    let mut review = Review::new(cluster, namespaces, progress)?;
+    let mut moves = Vec::new();
     for claim in request.claims {
+        let lost = review.copies.of(claim).filter(|copies| copies.state.is_lost());
+        if let Some(cause) = lost.and_then(|copies| copies.cause()) {
+            return Err(about(claim)(MoveError::NoData(cause)));
+        }
         match plan::volume_to_move(claim, request, &observed).map_err(about(claim))? {
             Some(volume) => {
                 let id = skiff_kit::tls::random_text(16).map_err(io::Error::other)?;
@@ -63,6 +75,24 @@ pub fn move_claims(
             None => on_done(claim, None),
         }
     }
+    let mut writes = Vec::new();
+    for Move { claim, volume, .. } in &moves {
+        let Some(data) = review.copies.of(claim).and_then(|copies| copies.live()).cloned() else {
+            continue;
+        };
+        review.compare(claim, &data, "");
+        let node_path =
+            Location::of(volume).and_then(|location| location.node_path).map(str::to_owned);
+        writes.push(Write {
+            claim: (*claim).clone(),
+            node: request.node.to_owned(),
+            node_path,
+            data,
+        });
+    }
+    review.check_trash(&writes);
+    review.confirm(confirm)?;
+    progress.begin("Checking the space on the target".to_owned());
     let mut total_bytes = 0_u64;
     for one in &mut moves {
         let call = |node, request| {

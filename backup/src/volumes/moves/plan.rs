@@ -22,6 +22,8 @@ pub enum MoveError {
     NotLocal,
     #[error("it is the ephemeral volume of a pod, and is deleted with that pod")]
     Ephemeral,
+    #[error("it has no data, because {0}: run `{command}`", command = crate::volumes::plan::restore_lost())]
+    NoData(String),
     #[error("node {0} does not exist")]
     NoNode(String),
     #[error("node {0} is not ready")]
@@ -152,10 +154,24 @@ pub fn claims_of(pod: &Pod) -> impl Iterator<Item = ObjectKey> {
 
 /// Why the pod, or its replacement, would stay Pending. Resources are not checked, because they change.
 fn obstacle(pod: &Pod, node: &Node, request: &Request<'_>, now: &Observed) -> Option<String> {
-    let (spec, name, labels) = (&pod.spec, &node.metadata.name, &node.metadata.labels);
     if pod.metadata.controller().is_some_and(|owner| now.pinned_workloads.contains(&owner.uid)) {
         return Some("remove the nodeName from its template".to_owned());
     }
+    placement_obstacle(pod, node).or_else(|| {
+        claims_of(pod).filter(|key| !request.claims.contains(key)).find_map(|key| {
+            let volume = now.volume_of(now.claim(&key)?)?;
+            let remedy = if is_local(volume) { "add it to the command" } else { "it cannot move" };
+            let why = format!("its claim {} is not available there, and {remedy}", key.name);
+            (!storage::reaches(volume, &node.metadata.name, &node.metadata.labels)).then_some(why)
+        })
+    })
+}
+
+/// Why the pod's node selector, node affinity or tolerations keep it from the node.
+pub fn placement_obstacle(pod: &Pod, node: &Node) -> Option<String> {
+    let spec = &pod.spec;
+    let name = &node.metadata.name;
+    let labels = &node.metadata.labels;
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required =
         affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
@@ -168,15 +184,8 @@ fn obstacle(pod: &Pod, node: &Node, request: &Request<'_>, now: &Observed) -> Op
         return Some("change its nodeSelector or node affinity, or scale its workload to 0".into());
     }
     let mut taints = node.spec.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule");
-    if let Some(taint) = taints.find(|taint| !tolerates(&spec.tolerations, taint)) {
-        return Some(format!("it does not tolerate the taint {}", taint.key));
-    }
-    claims_of(pod).filter(|key| !request.claims.contains(key)).find_map(|key| {
-        let volume = now.volume_of(now.claim(&key)?)?;
-        let remedy = if is_local(volume) { "add it to the command" } else { "it cannot move" };
-        let why = format!("its claim {} is not available there, and {remedy}", key.name);
-        (!storage::reaches(volume, name, labels)).then_some(why)
-    })
+    let taint = taints.find(|taint| !tolerates(&spec.tolerations, taint))?;
+    Some(format!("it does not tolerate the taint {}", taint.key))
 }
 
 /// A JSON patch that fails unless the source has held the volume without a break.

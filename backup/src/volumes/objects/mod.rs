@@ -1,19 +1,18 @@
 //! Restores a namespace or one object in a running cluster.
 
+mod claims;
 mod plan;
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::{Value, json};
 use skiff_client::{Patch, ResourceInfo, Target, WriteOptions};
-use skiff_proto::model::PersistentVolume;
 use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use skiff_proto::value::text_at;
 use skiff_proto::{ObjectKey, Status};
 
 use self::plan::{Action, ClaimSource, Saved};
-use super::plan::is_restoring;
+use super::plan::restore_lost;
 use super::{BackupError, Restore};
 
 const KEY_PREFIX: &str = "/registry/";
@@ -25,6 +24,8 @@ pub struct ObjectsRequest {
     pub object: Option<(String, String)>,
     /// Replaces the objects that differ, and the data of the claims that exist.
     pub overwrite: bool,
+    /// A deleted claim gets the data that a node still has, if that is newer than the backup's.
+    pub newest: bool,
 }
 
 /// How many objects were restored, or would be.
@@ -67,26 +68,8 @@ impl Restore<'_> {
             let action = plan::action(&saved, current.as_ref(), request.overwrite);
             steps.push(Step { saved, current, action });
         }
-        let mut sources = BTreeMap::new();
         // Nothing is changed unless every claim can be restored.
-        for step in steps.iter_mut().filter(|step| step.saved.resource == PERSISTENT_VOLUME_CLAIMS)
-        {
-            let source = self.claim_source(step)?;
-            if let ClaimSource::Backup(number) = source {
-                let key = ObjectKey::new(step.saved.namespace(), step.saved.name());
-                let observed = self.observe(&key)?;
-                if observed.volume.as_ref().is_some_and(is_restoring) {
-                    step.action = Action::Replace;
-                }
-                if step.action != Action::Keep {
-                    self.plan_claim(number, &key, &observed)?;
-                }
-            }
-            sources.insert(step.saved.name().to_owned(), source);
-        }
-        if steps.iter().any(|step| step.action == Action::Replace) {
-            self.confirm_origin("objects that exist", true)?;
-        }
+        let sources = self.choose_sources(&mut steps, request)?;
         let mut failed = 0;
         for step in &mut steps {
             let source = sources
@@ -162,22 +145,6 @@ impl Restore<'_> {
         Ok(saved)
     }
 
-    fn claim_source(&self, step: &Step) -> Result<ClaimSource, BackupError> {
-        let volume: Option<PersistentVolume> = match text_at(&step.saved.object, "/spec/volumeName")
-        {
-            "" => None,
-            name => self.cluster.get(&Target::one(&PERSISTENT_VOLUMES, "", name))?,
-        };
-        match plan::claim_source(&step.saved, &self.stored.index, volume.as_ref()) {
-            ClaimSource::Missing(why)
-                if step.action == Action::Create && !self.options.allow_incomplete =>
-            {
-                Err(BackupError::NoClaimData(step.saved.to_string(), why))
-            }
-            source => Ok(source),
-        }
-    }
-
     fn apply(&mut self, step: &mut Step, source: Option<&ClaimSource>) -> Result<(), BackupError> {
         let Step { saved, current, action } = step;
         let (report, dry_run) = (self.options.report, self.options.dry_run);
@@ -187,6 +154,15 @@ impl Restore<'_> {
             (Action::Create | Action::Replace, Some(ClaimSource::Backup(number))) => {
                 let key = ObjectKey::new(saved.namespace(), saved.name());
                 return self.restore_claim(*number, &key, &self.observe(&key)?);
+            }
+            (Action::Create, Some(ClaimSource::Undelete(copy))) => {
+                return self.undelete(saved, copy);
+            }
+            (Action::Keep | Action::Replace, Some(ClaimSource::Lost)) => {
+                self.progress
+                    .warn(&format!("{saved} exists, and has no data: run `{}`", restore_lost()));
+                *action = Action::Keep;
+                return Ok(());
             }
             (Action::Keep | Action::Replace, Some(source)) => {
                 let advice = if matches!(source, ClaimSource::Backup(_)) {

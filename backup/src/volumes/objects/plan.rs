@@ -5,14 +5,14 @@ use std::fmt;
 use serde_json::Value;
 use skiff_client::{ResourceInfo, Target};
 use skiff_proto::Resource;
+use skiff_proto::copies::DataCopy;
 use skiff_proto::model::{PersistentVolume, is_terminal_phase};
+use skiff_proto::recreate::{self, retain};
 use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS};
-use skiff_proto::storage::SELECTED_NODE;
 use skiff_proto::value::{items_at, text_at};
 
 use crate::volumes::plan::{Data, Index, is_local};
 
-const KEPT_METADATA: [&str; 5] = ["name", "namespace", "labels", "annotations", "finalizers"];
 const VELERO_RESTORE_HOOK: &str = ".hook.restore.velero.io/";
 
 /// An object in a snapshot.
@@ -32,21 +32,19 @@ pub enum Action {
 }
 
 /// Where a claim gets its data.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub enum ClaimSource {
     /// With the position of the volume.
     Backup(usize),
     /// A volume that the cluster still has.
     Volume(String),
+    /// An entry in a trash, or a directory that no volume uses.
+    Undelete(Box<DataCopy>),
     /// It had none.
     New,
     Missing(String),
-}
-
-fn retain(value: &mut Value, pointer: &str, is_kept: impl Fn(&str) -> bool) {
-    if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
-        fields.retain(|key, _| is_kept(key));
-    }
+    /// The claim exists without its data, and this restore leaves it so.
+    Lost,
 }
 
 pub fn is_terminating(object: &Value) -> bool {
@@ -101,7 +99,7 @@ impl Saved {
 
     /// Without what the cluster has assigned to it.
     pub fn portable(&self) -> Value {
-        portable(&self.resource, self.object.clone())
+        recreate::manifest(&self.resource.group_resource(), self.object.clone())
     }
 
     /// True if a controller makes a new one, or if it only describes the past.
@@ -178,42 +176,6 @@ impl fmt::Display for Saved {
     }
 }
 
-fn portable(resource: &Resource, mut object: Value) -> Value {
-    let (kind, original) = (resource.group_resource(), object.clone());
-    retain(&mut object, "/metadata", |key| KEPT_METADATA.contains(&key));
-    retain(&mut object, "/metadata/annotations", |key| {
-        !key.starts_with("pv.kubernetes.io/")
-            && !matches!(
-                key,
-                SELECTED_NODE
-                    | "deployment.kubernetes.io/revision"
-                    | "kubernetes.io/service-account.uid"
-            )
-    });
-    match &*kind {
-        "persistentvolumeclaims" => retain(&mut object, "/spec", |key| {
-            !matches!(key, "volumeName" | "dataSource" | "dataSourceRef")
-        }),
-        "pods" => {
-            retain(&mut object, "/spec", |key| !matches!(key, "nodeName" | "ephemeralContainers"))
-        }
-        "services" if original["spec"]["clusterIP"] != "None" => {
-            retain(&mut object, "/spec", |key| !key.starts_with("clusterIP"));
-        }
-        "secrets" if original["type"] == "kubernetes.io/service-account-token" => {
-            retain(&mut object, "/data", |key| !matches!(key, "token" | "ca.crt"));
-        }
-        "jobs.batch" if original["spec"]["manualSelector"] != true => {
-            retain(&mut object, "/spec", |key| key != "selector");
-            for labels in ["/metadata/labels", "/spec/template/metadata/labels"] {
-                retain(&mut object, labels, |key| !key.ends_with("controller-uid"));
-            }
-        }
-        _ => {}
-    }
-    object
-}
-
 /// The objects of a namespace that are restored, in order, and the warnings about the others.
 pub fn select(all: Vec<Saved>) -> (Vec<Saved>, Vec<String>) {
     let is_left_out = Vec::from_iter(all.iter().map(|saved| saved.is_generated(&all)));
@@ -247,7 +209,7 @@ pub fn select(all: Vec<Saved>) -> (Vec<Saved>, Vec<String>) {
 pub fn action(saved: &Saved, current: Option<&Value>, overwrite: bool) -> Action {
     let Some(current) = current else { return Action::Create };
     let comparable = |object: &Value| {
-        let mut object = portable(&saved.resource, object.clone());
+        let mut object = recreate::manifest(&saved.resource.group_resource(), object.clone());
         retain(&mut object, "", |key| key != "status");
         retain(&mut object, "/metadata", |key| key != "finalizers");
         object

@@ -127,16 +127,33 @@ fn save(place: &Place, name: &str, claims: &[&str]) -> Summary {
 }
 
 fn restore(place: &Place, name: &str, dir: &Path, keep_volumes: bool) -> Result<(), BackupError> {
-    let request = HostRequest {
-        data_dir: dir.to_owned(),
-        node_name: None,
-        keep_volumes,
-        dry_run: false,
-        allow_incomplete: false,
-    };
+    let request = HostRequest { data_dir: dir.to_owned(), keep_volumes, ..HostRequest::default() };
     let (mut stored, progress) = (place.open(name, &quiet())?, quiet());
-    let directories = directories(&stored.index, &request, &progress)?;
+    let directories = directories(&stored, &request, &progress)?;
     stage(&mut stored, &directories, &progress)?.commit()
+}
+
+#[test]
+fn a_restore_continues_after_the_volumes_that_a_killed_one_has_unpacked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let place = place(dir.path(), None);
+    save(&place, "one", &["a", "b"]);
+    let data_dir = dir.path().join("data");
+    let request = HostRequest { data_dir: data_dir.clone(), ..HostRequest::default() };
+    let mut stored = place.open("one", &quiet()).expect("opens");
+    let all = directories(&stored, &request, &quiet()).expect("a plan");
+    std::mem::forget(stage(&mut stored, &all[..1], &quiet()).expect("unpacks"));
+    assert!(!all[0].path.exists());
+    let staged = fs::read_dir(all[0].path.with_file_name(".restoring")).expect("lists").flatten();
+    let unpacked =
+        staged.map(|entry| entry.path()).find(|path| path.is_dir()).expect("a directory");
+    fs::write(unpacked.join("file"), "of the first attempt").expect("writes");
+
+    restore(&place, "one", &data_dir, false).expect("restores");
+    let contents =
+        all.iter().map(|volume| fs::read_to_string(volume.path.join("file")).expect("reads"));
+    assert_eq!(Vec::from_iter(contents), ["of the first attempt", "b"]);
+    assert_eq!(fs::read_dir(data_dir.join("volumes")).expect("lists").count(), 2);
 }
 
 fn verify(place: &Place, name: &str) -> Result<(), BackupError> {

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
-use skiff_host::disk_usage::disk_usage;
 use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::TrashEntry;
@@ -15,6 +14,7 @@ use super::{
     DATA_DIR, State, Stored, Trash, TrashError, create_private, entry_dir, failed, find,
     free_quota, has_files, new_entry, retention_of, warn, write_entry,
 };
+use crate::contents::Contents;
 use crate::quota;
 
 impl Trash {
@@ -28,11 +28,11 @@ impl Trash {
         (volume, dir): (&PersistentVolume, &Path),
         guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
-        let (bytes, volumes_dir) = (disk_usage(dir).bytes, file::parent(dir));
-        let Some(copy) = self.bring(id, volumes_dir)? else {
-            return self.exchange(id, (volume, dir), bytes, guard);
+        let current = Contents::of(dir);
+        let Some(copy) = self.bring(id, file::parent(dir))? else {
+            return self.exchange(id, (volume, dir), current, guard);
         };
-        let replaced = self.exchange(&copy, (volume, dir), bytes, guard);
+        let replaced = self.exchange(&copy, (volume, dir), current, guard);
         self.purge(if replaced.is_ok() { id } else { &copy }).unwrap_or_else(warn);
         replaced
     }
@@ -64,19 +64,19 @@ impl Trash {
         copy.map(Some)
     }
 
-    /// `bytes` is the size of the files in `dir`.
+    /// `current` describes the files in `dir`.
     fn exchange<E: From<TrashError>>(
         &self,
         id: &str,
         (volume, dir): (&PersistentVolume, &Path),
-        bytes: u64,
+        current: Contents,
         guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
         let state = self.lock();
         // The current files are kept even if the trash is off for their volume.
         let retention = retention_of(&state.entries[find(&state, id)?].entry);
         let data = entry_dir(file::parent(dir), id).join(DATA_DIR);
-        self.move_in(state, &data, (volume, dir), (bytes, retention), guard)
+        self.move_in(state, &data, (volume, dir), (current, retention), guard)
     }
 
     /// Like [`Self::take`], for a directory `data` that is on the volume's disk and not in the trash.
@@ -86,9 +86,11 @@ impl Trash {
         (volume, dir): (&PersistentVolume, &Path),
         guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
-        let (bytes, is_off) = (disk_usage(dir).bytes, self.retention(volume).is_zero());
+        let current = Contents::of(dir);
+        let is_off = self.retention(volume).is_zero();
         let state = self.lock_loaded(file::parent(dir))?;
-        let replaced = self.move_in(state, data, (volume, dir), (bytes, Duration::ZERO), guard)?;
+        let replaced =
+            self.move_in(state, data, (volume, dir), (current, Duration::ZERO), guard)?;
         // Without a retention, the entry expires at once.
         Ok(replaced.filter(|_| !is_off))
     }
@@ -98,13 +100,13 @@ impl Trash {
         mut state: MutexGuard<'_, State>,
         data: &Path,
         (volume, dir): (&PersistentVolume, &Path),
-        (bytes, min_retention): (u64, Duration),
+        (current, min_retention): (Contents, Duration),
         guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
         let (mut replaced, volumes_dir) = (None, file::parent(dir));
         if has_files(dir)? {
             let retention = self.retention(volume).max(min_retention);
-            let entry = TrashEntry { replaced: true, ..new_entry(volume, bytes, retention)? };
+            let entry = TrashEntry { replaced: true, ..new_entry(volume, current, retention)? };
             write_entry(volumes_dir, &entry, dir)?;
             replaced = Some(entry.id.clone());
             state.entries.push(Stored::new(volumes_dir, entry));

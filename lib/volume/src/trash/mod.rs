@@ -37,6 +37,7 @@ use tokio::sync::Notify;
 
 use self::plan::{Candidate, Space};
 use crate::config::{Config, Resource};
+use crate::contents::{self, Contents};
 use crate::{node_path, quota};
 
 const ENTRY_FILE: &str = "entry.json";
@@ -96,6 +97,11 @@ impl Stored {
 
     fn dir(&self) -> PathBuf {
         entry_dir(&self.volumes_dir, &self.entry.id)
+    }
+
+    /// True if it may be erased for space on this file system.
+    fn gives_way_on(&self, device: u64) -> bool {
+        self.device == device && !self.entry.pinned
     }
 
     fn candidate(&self, resource: Resource) -> Candidate<'_> {
@@ -183,9 +189,10 @@ impl Trash {
         let retention = self.retention(volume);
         if !retention.is_zero() && !dir.is_symlink() && has_files(dir)? {
             let usage = disk_usage(dir);
+            let contents = Contents { bytes: usage.bytes, modified: contents::last_write(dir) };
             let mut may_retry = true;
             loop {
-                let entry = new_entry(volume, usage.bytes, retention)?;
+                let entry = new_entry(volume, contents, retention)?;
                 let entry = TrashEntry { replaced: moved, moved, ..entry };
                 let added = self.add(file::parent(dir), entry, dir);
                 match added {
@@ -201,6 +208,14 @@ impl Trash {
             }
         }
         erase_dir(dir, dir).map(|()| None)
+    }
+
+    /// Takes a directory that no volume uses, whatever the retention. Returns the ID of the new entry.
+    pub fn put_pinned(&self, volume: &PersistentVolume, dir: &Path) -> Result<String, TrashError> {
+        // The files that an undelete of this entry replaces stay for that time.
+        let retention = self.retention(volume).max(crate::config::TRASH_RETENTION);
+        let entry = new_entry(volume, Contents::of(dir), retention)?;
+        self.add(file::parent(dir), TrashEntry { pinned: true, replaced: true, ..entry }, dir)
     }
 
     /// Adds a copy of another node's entry from its archive, and returns the new ID.
@@ -220,7 +235,8 @@ impl Trash {
         from: TrashEntry,
         create: impl FnOnce(&Path) -> Result<(), TrashError>,
     ) -> Result<String, TrashError> {
-        let entry = new_entry(&from.volume, from.bytes, retention_of(&from))?;
+        let contents = Contents { bytes: from.bytes, modified: from.modified };
+        let entry = new_entry(&from.volume, contents, retention_of(&from))?;
         self.reserve_except(volumes_dir, from.bytes, &from.id)?;
         let entry = TrashEntry { replaced: from.replaced, moved: from.moved, ..entry };
         self.with_staging(volumes_dir, |staging| {
@@ -269,7 +285,8 @@ impl Trash {
         let retry = (!self.volumes_dirs().is_subset(&state.loaded)).then_some(LOAD_RETRY);
         let (now, steady_now) = (SystemTime::now(), Instant::now());
         let has_expired = |stored: &Stored| {
-            stored.entry.expires.system_time() <= now
+            !stored.entry.pinned
+                && stored.entry.expires.system_time() <= now
                 && stored.stays_until.is_none_or(|until| until <= steady_now)
         };
         while let Some(at) = state.entries.iter().position(has_expired) {
@@ -407,14 +424,15 @@ impl Trash {
 
     fn publish(&self, state: &State) {
         let mut disks = BTreeMap::new();
-        for Stored { entry, volumes_dir, device, .. } in &state.entries {
+        let erasable = state.entries.iter().filter(|stored| !stored.entry.pinned);
+        for Stored { entry, volumes_dir, device, .. } in erasable {
             let (_, bytes) = disks.entry(*device).or_insert_with(|| (volumes_dir.clone(), 0));
             *bytes = entry.bytes.saturating_add(*bytes);
         }
         let bytes_by_device = disks.iter().map(|(device, (_, bytes))| (*device, *bytes));
         reclaimable::set(&self.config.volumes_dir, bytes_by_device.collect());
+        let has_entries = !disks.is_empty() || !state.discarded.is_empty();
         *self.disks.lock() = disks;
-        let has_entries = !state.entries.is_empty() || !state.discarded.is_empty();
         self.has_entries.store(has_entries, Ordering::Relaxed);
         if has_entries {
             self.changed.notify_one();
@@ -563,7 +581,7 @@ fn new_id() -> Result<String, TrashError> {
 
 fn new_entry(
     volume: &PersistentVolume,
-    bytes: u64,
+    contents: Contents,
     retention: Duration,
 ) -> Result<TrashEntry, TrashError> {
     let metadata = ObjectMeta { name: volume.metadata.name.clone(), ..ObjectMeta::default() };
@@ -573,8 +591,10 @@ fn new_entry(
         volume: PersistentVolume { metadata, spec: volume.spec.clone(), ..Default::default() },
         deleted: Timestamp::seconds(now),
         expires: Timestamp::seconds(now + retention),
-        bytes,
+        bytes: contents.bytes,
+        modified: contents.modified,
         replaced: false,
         moved: false,
+        pinned: false,
     })
 }

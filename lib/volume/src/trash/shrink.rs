@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use skiff_host::disk_usage::{DiskUsage, disk_usage};
 use skiff_host::reclaimable::device;
 use skiff_proto::model::PersistentVolume;
+use skiff_proto::node::volumes::DiskSpace;
 
 use super::plan::{self, Candidate};
 use super::{DATA_DIR, Stored, Trash, TrashError, space, warn};
@@ -46,6 +47,20 @@ impl Trash {
         Ok(())
     }
 
+    /// The free space of the disk of `volumes_dir`. `None` if its file system does not report that.
+    pub fn disk_space(&self, volumes_dir: &Path) -> Option<DiskSpace> {
+        let space = Some(space(volumes_dir, Resource::Storage)).filter(|it| it.capacity > 0)?;
+        let reserve =
+            plan::reserve(Resource::Storage, space.capacity, &self.thresholds(volumes_dir));
+        Some(DiskSpace {
+            node_path: None,
+            device: device(volumes_dir),
+            available_bytes: space.available.unsigned_abs(),
+            spare_bytes: space.available.unsigned_abs().saturating_sub(reserve.unsigned_abs()),
+            trash_bytes: self.bytes(volumes_dir),
+        })
+    }
+
     /// Makes room for `bytes` that are about to be written to the disk of `volumes_dir`.
     pub fn reserve(&self, volumes_dir: &Path, bytes: u64) -> Result<(), TrashError> {
         self.reserve_except(volumes_dir, bytes, "")
@@ -77,7 +92,8 @@ impl Trash {
         let device = device(dir);
         let shortage = || {
             let state = self.lock();
-            let may_go = |stored: &&Stored| stored.device == device && stored.entry.id != kept_id;
+            let may_go =
+                |stored: &&Stored| stored.gives_way_on(device) && stored.entry.id != kept_id;
             let sizes = state.entries.iter().filter(may_go).map(|stored| stored.entry.bytes);
             let total = sizes.fold(0, u64::saturating_add);
             (1..=total).contains(&self.missing_bytes(dir, bytes)).then_some(Resource::Storage)
@@ -116,7 +132,7 @@ impl Trash {
         }
         let mut state = self.lock();
         let (positions, mut candidates): (Vec<_>, Vec<_>) = (state.entries.iter().enumerate())
-            .filter(|(_, stored)| stored.device == device && stored.entry.id != choice.kept_id)
+            .filter(|(_, stored)| stored.gives_way_on(device) && stored.entry.id != choice.kept_id)
             .map(|(position, stored)| (position, stored.candidate(resource)))
             .unzip();
         let newcomer = choice.newcomer;
@@ -134,7 +150,8 @@ impl Trash {
 
     /// Counting takes long, so the state is not locked meanwhile.
     fn count_inodes(&self, device: u64) {
-        let is_uncounted = |stored: &&Stored| stored.device == device && stored.inodes.is_none();
+        let is_uncounted =
+            |stored: &&Stored| stored.gives_way_on(device) && stored.inodes.is_none();
         let dirs: Vec<_> =
             self.lock().entries.iter().filter(is_uncounted).map(Stored::dir).collect();
         for dir in dirs {
@@ -181,7 +198,7 @@ impl Trash {
             self.count_inodes(device);
         }
         let state = self.lock();
-        let on_device = state.entries.iter().filter(|stored| stored.device == device);
+        let on_device = state.entries.iter().filter(|stored| stored.gives_way_on(device));
         let amounts = on_device.map(|stored| match resource {
             Resource::Inodes => stored.inodes.unwrap_or(0),
             Resource::Storage => stored.entry.bytes,

@@ -5,10 +5,12 @@
 //! protocol with each other, so its text can be extended but never changed.
 
 mod features;
+mod inventory;
 mod reply;
 mod request;
 
 pub use features::Features;
+pub use inventory::{DiskSpace, Inventory, UnreadableDisk, VolumeDirectory};
 pub use reply::{HoldReply, MoveInReply, MoveOutReply, ReflinkReply, TrashListing};
 pub use request::{Relay, Request, RequestError, Verb};
 

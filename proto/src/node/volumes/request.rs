@@ -53,6 +53,12 @@ pub enum Request<'a> {
     MoveIn { volume: &'a str, id: &'a str },
     /// The response is empty, and comes once this node has finished or undone the move.
     MoveEnd { volume: &'a str, id: &'a str },
+    /// Responds with an [`Inventory`](super::Inventory). It measures the directories that may belong to a
+    /// claim in `namespace`, and none if that is empty.
+    Inventory { namespace: &'a str },
+    /// Moves a directory that no volume uses into the trash, where it stays until it is undeleted or
+    /// purged. `directory` is its [ID](super::VolumeDirectory::id). Responds with the ID of the entry.
+    Collect { directory: &'a str },
 }
 
 /// The name of a request.
@@ -76,6 +82,8 @@ pub enum Verb {
     MoveRenew,
     MoveIn,
     MoveEnd,
+    Inventory,
+    Collect,
 }
 
 /// Why a query is not a request.
@@ -91,7 +99,7 @@ pub enum RequestError {
 }
 
 impl Verb {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::Features,
         Self::Read,
         Self::Write,
@@ -110,6 +118,8 @@ impl Verb {
         Self::MoveRenew,
         Self::MoveIn,
         Self::MoveEnd,
+        Self::Inventory,
+        Self::Collect,
     ];
 
     pub fn name(self) -> &'static str {
@@ -132,6 +142,8 @@ impl Verb {
             Self::MoveRenew => "move-renew",
             Self::MoveIn => "move-in",
             Self::MoveEnd => "move-end",
+            Self::Inventory => "inventory",
+            Self::Collect => "collect",
         }
     }
 
@@ -196,6 +208,8 @@ impl<'a> Request<'a> {
             (Verb::MoveRenew, &[volume, id]) => Self::MoveRenew { volume, id },
             (Verb::MoveIn, &[volume, id]) => Self::MoveIn { volume, id },
             (Verb::MoveEnd, &[volume, id]) => Self::MoveEnd { volume, id },
+            (Verb::Inventory, &[namespace]) => Self::Inventory { namespace },
+            (Verb::Collect, &[directory]) => Self::Collect { directory },
             _ => return Err(unsupported()),
         })
     }
@@ -207,7 +221,8 @@ impl<'a> Request<'a> {
                 String::new()
             }
             Self::Hold { namespace, pod, .. } => format!("{namespace}/{pod}"),
-            Self::Release { id } => id.to_owned(),
+            Self::Release { id } | Self::Collect { directory: id } => id.to_owned(),
+            Self::Inventory { namespace } => namespace.to_owned(),
             Self::Purge { entry } | Self::Export { entry } => entry.to_owned(),
             Self::Read { volume }
             | Self::Write { volume }
@@ -244,6 +259,8 @@ impl<'a> Request<'a> {
             Self::MoveRenew { .. } => Verb::MoveRenew,
             Self::MoveIn { .. } => Verb::MoveIn,
             Self::MoveEnd { .. } => Verb::MoveEnd,
+            Self::Inventory { .. } => Verb::Inventory,
+            Self::Collect { .. } => Verb::Collect,
         }
     }
 }
@@ -263,7 +280,8 @@ impl fmt::Display for Request<'_> {
                 write!(f, "{volume}/{copy_id}")
             }
             Self::Hold { namespace, pod, id } => write!(f, "{namespace}/{pod}/{id}"),
-            Self::Release { id } => f.write_str(id),
+            Self::Release { id } | Self::Collect { directory: id } => f.write_str(id),
+            Self::Inventory { namespace } => f.write_str(namespace),
             Self::Purge { entry } | Self::Export { entry } => f.write_str(entry),
             Self::Undelete { entry, volume, restart: false } => write!(f, "{entry}/{volume}"),
             Self::Undelete { entry, volume, restart: true } => {
@@ -340,6 +358,9 @@ mod tests {
             ("move-renew=v/i", Request::MoveRenew { volume, id }),
             ("move-in=v/i", Request::MoveIn { volume, id }),
             ("move-end=v/i", Request::MoveEnd { volume, id }),
+            ("inventory=", Request::Inventory { namespace: "" }),
+            ("inventory=n", Request::Inventory { namespace: "n" }),
+            ("collect=i", Request::Collect { directory: id }),
         ];
         for (text, request) in cases {
             assert_eq!(request.to_string(), text);

@@ -279,6 +279,7 @@ impl Cluster {
             let directory = store.data_dir.clone();
             let (tls_files, bump_revision) = (Some(&[][..]), None);
             let request = restore::Request {
+                settings: None,
                 snapshot,
                 status,
                 store,

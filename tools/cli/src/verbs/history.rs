@@ -7,9 +7,10 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 use skiff_client::Target;
 use skiff_inspect::change::{self, age_seconds};
+use skiff_inspect::copies::Restore;
 use skiff_inspect::fields::ago;
 use skiff_inspect::history::{Entry, of_object, timeline};
-use skiff_inspect::snapshot;
+use skiff_inspect::{snapshot, undo};
 use skiff_proto::Timestamp;
 use skiff_proto::model::{ALL_NAMESPACES, Change};
 use skiff_proto::resource::NAMESPACES;
@@ -17,7 +18,7 @@ use skiff_proto::resource::NAMESPACES;
 use crate::connect::{Session, explain, warn};
 use crate::duration::GoDuration;
 use crate::out::{errln, out, outln};
-use crate::table;
+use crate::{Global, table};
 
 #[derive(Debug, Args)]
 pub struct History {
@@ -56,7 +57,7 @@ pub async fn read(session: &Session, object: Target) -> anyhow::Result<Vec<Chang
 }
 
 impl History {
-    pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
+    pub async fn run(self, session: &Session, global: &Global) -> anyhow::Result<i32> {
         let (mut changes, now) = (self.changes(session).await?, SystemTime::now());
         if let Some(since) = self.since {
             let limit = since.positive().context("--since must not be negative")?;
@@ -67,11 +68,15 @@ impl History {
                 let latest = changes.iter().rfind(|change| change.verb != Change::END);
                 let latest = latest.context("no change to this object is recorded")?;
                 let summary = change::summary(latest).replace(char::is_control, " ");
+                let restore = Restore { is_local: global.local.is_some() };
+                let command = undo::command(&*session.api, latest, restore).await;
                 outln!(
                     "{}",
-                    change::undo(latest)
-                        .with_context(|| format!("{summary}, which cannot be undone"))?
+                    command.with_context(|| format!("{summary}, which cannot be undone"))?
                 );
+                if latest.kind == "CustomResourceDefinition" && latest.verb == Change::DELETE {
+                    warn("the objects of this type were deleted too, and only a backup has them");
+                }
             }
             Format::Json => outln!("{:#}", json!({"changes": changes})),
             Format::Text if changes.is_empty() => errln!("No changes found that you may read."),

@@ -154,7 +154,7 @@ async fn in_session(global: Global, verb: Verb, session: Session) -> anyhow::Res
         Verb::Taint(verb) => verb.run(&session).await,
         Verb::Trace(verb) => verb.run(&session, &global).await,
         Verb::Why(verb) => verb.run(&session, &global).await,
-        Verb::History(verb) => verb.run(&session).await,
+        Verb::History(verb) => verb.run(&session, &global).await,
         Verb::Explain(verb) => verb.run(&session, &rest(&global)?).await,
         Verb::Events(verb) => verb.run(&session).await,
         Verb::ClusterInfo(verb) => verb.run(&session, &server(&global)?.0.url).await,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use skiff_client::{ListOptions, ResourceInfo, Target};
+use skiff_inspect::copies::Restore;
 use skiff_inspect::{quorum, snapshot::list};
 use skiff_proto::Status;
 use skiff_proto::grpc::join::join_client::JoinClient;
@@ -86,7 +87,12 @@ fn kinds(served: &[ResourceInfo]) -> Vec<Value> {
 
 pub async fn send_backups(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
     loop {
-        socket.send(within(POLL_TIMEOUT, skiff_inspect::backups::read(&*cluster.api)).await?).await;
+        let mut summary = within(POLL_TIMEOUT, skiff_inspect::backups::read(&*cluster.api)).await?;
+        let restore = Restore { is_local: false };
+        let claims = skiff_inspect::claim_data::check(&*cluster.api, restore).await;
+        summary.failures.extend(claims.failures);
+        summary.backups.extend(claims.warnings);
+        socket.send(summary).await;
         sleep(BACKUPS_INTERVAL).await;
     }
 }

@@ -8,19 +8,18 @@ use skiff_proto::resource::{CSI_DRIVERS, NODES, PERSISTENT_VOLUMES, PODS, STORAG
 use skiff_proto::storage::{self, LOCAL, NO_PROVISIONER, SELECTED_NODE};
 
 use super::references::missing;
-use super::{Cause, Facts, Finding, conditions, node, scheduling, usage};
-use crate::fields::{is_ready, last_seen, matches_selector, name, namespace, quantity, text};
+use super::{Cause, Facts, Finding, claim_data, conditions, node, scheduling, usage};
+use crate::fields::{is_ready, matches_selector, name, namespace, quantity, text};
 
 const PROVISIONING_GRACE: Duration = Duration::from_secs(120);
-/// The longest time between two repetitions of an Event.
-const EVENT_REPEAT: Duration = Duration::from_secs(420);
 
 pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
     facts.checked("the binding");
     let volume = text(claim, &["spec", "volumeName"]);
     match text(claim, &["status", "phase"]) {
-        "Bound" => {
-            lost_data(facts, claim).or_else(|| conditions::explain(facts, claim)).or_else(|| {
+        "Bound" => claim_data::explain(facts, claim)
+            .or_else(|| conditions::explain(facts, claim))
+            .or_else(|| {
                 let cause = facts
                     .quiet()
                     .find(&PERSISTENT_VOLUMES, "", volume)
@@ -30,13 +29,8 @@ pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
                     .caused_by(cause)
                     .or_else(|| resizing(facts, claim))
                     .or_else(|| usage::of_claim(facts, claim))
-            })
-        }
-        "Lost" => {
-            Some(Cause::VolumeLost.at(claim, format!("has lost its volume {volume}")).fix(
-                "Create the PersistentVolume again, or delete the claim and create a new one.",
-            ))
-        }
+            }),
+        "Lost" => Some(claim_data::without_volume(facts, claim)),
         _ if volume.is_empty() && claim["metadata"]["annotations"][storage::HELD].is_string() => {
             let migrate = skiff_command::client("", "migrate --apply --from FILE");
             Some(Cause::Unbound.at(claim, "is held, because its original may still get data").fix(
@@ -48,25 +42,6 @@ pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
         _ if volume.is_empty() => Some(unprovisioned(facts, claim)),
         _ => Some(named_volume(facts, claim, volume)),
     }
-}
-
-/// Only the kubelet knows that a volume's directory is gone. It repeats its Event while a pod waits.
-fn lost_data(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
-    let event = *facts.events(claim, "VolumeLost").first()?;
-    let is_current = last_seen(event)?.elapsed_at(facts.now) <= EVENT_REPEAT;
-    let mut pods = facts.each(&PODS, namespace(claim));
-    let is_in_use = pods.any(|pod| {
-        let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
-        super::pod::claims(pod).any(|used| used == name(claim))
-            && containers.any(|container| container["state"]["running"].is_object())
-    });
-    (is_current && !is_in_use).then(|| {
-        let restore = skiff_command::host("backup restore NAME")
-            .flag("--claim", format!("{}/{}", namespace(claim), name(claim)));
-        Cause::VolumeLost.at(claim, "has lost its data")
-            .evidence([text(event, &["message"])])
-            .fix(format!("Mount the disk that has the volume, or restore it on one of this cluster's servers with `{restore}`."))
-    })
 }
 
 fn resizing(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
@@ -103,6 +78,7 @@ fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
     Some(format!("Volume {}: {why}.", name(volume)))
 }
 
+const WRONG_AFFINITY_FIX: &str = "Bring its node back. If the affinity is wrong, delete the claim and the volume, and create both again. Set the reclaim policy to Retain first, to keep the data.";
 const MATCH_FIX: &str = "Provide a PersistentVolume with the claim's class, modes and size. To reuse a Released one, remove its spec.claimRef.";
 
 fn named_volume(facts: Facts<'_>, claim: &Value, volume: &str) -> Finding {
@@ -189,7 +165,10 @@ fn unreachable(facts: Facts<'_>, volume: &Value) -> Option<Finding> {
         Cause::NoMatchingNode
             .at(volume, "is on no node that is ready")
             .evidence([format!("Its node affinity is {}.", required["nodeSelectorTerms"])])
-            .fix("Bring its node back. If the affinity is wrong, delete the claim and the volume, and create both again. Set the reclaim policy to Retain first, to keep the data.")
+            .fix(
+                claim_data::fix_for_node(facts, volume)
+                    .unwrap_or_else(|| WRONG_AFFINITY_FIX.to_owned()),
+            )
             .because(nodes.into_iter().filter_map(node::rejects_pods))
     })
 }

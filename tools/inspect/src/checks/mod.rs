@@ -3,6 +3,7 @@
 mod access;
 pub mod changes;
 mod claim;
+mod claim_data;
 mod component;
 pub mod conditions;
 mod connections;

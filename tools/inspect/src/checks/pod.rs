@@ -148,7 +148,8 @@ pub fn lifecycle(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
         _ => {}
     }
     if let Some(cause) = lost_node(facts, pod) {
-        return Some(Cause::Dependency.at(pod, "is on a node that is not ready").because([cause]));
+        let causes = super::claim_data::of_pod(facts, pod).chain([cause]);
+        return Some(Cause::Dependency.at(pod, "is on a node that is not ready").because(causes));
     }
     let problem = container::explain(facts, pod);
     if problem.is_some() || is_ready(pod) {

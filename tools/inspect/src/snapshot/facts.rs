@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::ResourceInfo;
+use skiff_proto::copies::Copies;
 use skiff_proto::model::{
     Change, DeniedRequest, IngressReport, PathReport, Records, TracedContainer, TracedLookup,
     TracedPod, TracedRoute,
@@ -336,6 +337,14 @@ impl<'a> Facts<'a> {
         let what = format!("the recorded {subresource}");
         match self.ask(&what, Query::Records(namespace.into(), subresource))? {
             Answer::Records(records) => Some(records),
+            _ => None,
+        }
+    }
+
+    /// Also `None` if the server keeps no such list.
+    pub(crate) fn copies(self, namespace: &str) -> Option<&'a Copies> {
+        match self.ask("the copies of claims", Query::Copies(namespace.into()))? {
+            Answer::Copies(copies) => Some(copies),
             _ => None,
         }
     }

@@ -23,7 +23,7 @@ pub use facts::Facts;
 pub(crate) use facts::GRACE;
 use objects::Objects;
 pub(crate) use observe::{Answer, Filter, Query};
-pub use observe::{Observer, history, last_log, records};
+pub use observe::{Observer, copies, history, last_log, records};
 
 use crate::local::LocalCluster;
 

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::{Api, ListOptions, LogOptions, ResourceInfo, Target, WriteOptions};
+use skiff_proto::copies::Copies;
 use skiff_proto::model::{Denials, History, LastLog, NodeTrace, NodeTraceStatus, Records};
 use skiff_proto::resource::{NAMESPACES, NODES, PODS, SERVICE_ACCOUNTS};
 use skiff_proto::{FieldSelector, Model, ObjectKey, Resource, Selector, Status};
@@ -71,6 +72,8 @@ pub(crate) enum Query {
     History(String),
     /// A namespace, and one of its subresources.
     Records(String, &'static str),
+    /// Of the claims in a namespace.
+    Copies(String),
     Log(ObjectKey, ContainerLog),
     /// Of the machine that runs a local cluster.
     Shadowed {
@@ -96,6 +99,7 @@ pub(crate) enum Answer {
     Denials(Denials),
     History(History),
     Records(Records),
+    Copies(Copies),
     Log(Vec<String>),
     Path(PathBuf),
 }
@@ -235,6 +239,9 @@ async fn fetch(
         Query::Records(namespace, subresource) => {
             records(api, namespace, subresource).await?.map_or(Answer::NotFound, Answer::Records)
         }
+        Query::Copies(namespace) => {
+            copies(api, namespace).await?.map_or(Answer::NotFound, Answer::Copies)
+        }
         Query::Log(pod, log) if log.is_ended => {
             let all =
                 last_log(api, &pod.namespace, &pod.name).await?.unwrap_or_default().containers;
@@ -291,6 +298,16 @@ pub async fn records(
     subresource: &str,
 ) -> Result<Option<Records>, Status> {
     optional(api, Target::one(&NAMESPACES, "", namespace), subresource).await
+}
+
+/// `None` if the server keeps no such list. For `*`, directories have no sizes and times.
+pub async fn copies(api: &dyn Api, namespace: &str) -> Result<Option<Copies>, Status> {
+    let target =
+        Target::one(&NAMESPACES, "", namespace).subresource(skiff_proto::copies::SUBRESOURCE);
+    match api.get(&target).await {
+        Err(status) if status.code == 404 => Ok(None),
+        found => serde_json::from_slice(&found?.json.bytes()).map_err(Status::internal),
+    }
 }
 
 /// `None` if no pod of this name is known to have ended.

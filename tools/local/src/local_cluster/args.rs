@@ -109,9 +109,12 @@ pub enum Verb {
     Delete {
         #[command(flatten)]
         cluster_name: Name,
-        /// Delete only this agent
+        /// Delete only this agent, with the volumes on it
         #[arg(long)]
         node: Option<NodeId>,
+        /// Do not ask before erasing the agent's volumes
+        #[arg(long, short, requires = "node")]
+        yes: bool,
     },
     /// List the nodes with their processes and partitions
     Nodes {

@@ -18,7 +18,7 @@ use super::control::Request;
 use super::pods::{self, ReadyPods};
 use super::requirements::Problem;
 use super::state::{self, Cluster, REGISTRY_DIR};
-use super::{context, namespaces};
+use super::{context, namespaces, private_volumes};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Below these, a node has the host's files and not its own.
@@ -100,12 +100,17 @@ pub fn copy_files(source: &str, clone: &str) -> anyhow::Result<()> {
     fs::copy(source.dir.join("token"), clone.dir.join("token"))?;
     for node in source.nodes() {
         fs::create_dir_all(clone.node_dir(node))?;
-        for name in ["root", "data"] {
+        for name in ["root", "data", private_volumes::DIR] {
             let [from, to] = [&source, &clone].map(|cluster| cluster.node_dir(node).join(name));
             ensure!(!from.is_symlink(), "{} is a symbolic link", from.display());
             if from.exists() {
                 skiff_archive::clone_tree(&from, &to)?;
             }
+        }
+        private_volumes::copy(&source, &clone, node)?;
+        let data_dir = clone.node_dir(node).join("data");
+        if data_dir.join("store").is_dir() {
+            skiff_backup::identity::mark_as_copy(&data_dir)?;
         }
     }
     if let Ok(registry) = File::open(source.dir.join(REGISTRY_DIR)) {

@@ -15,11 +15,13 @@ mod lifecycle;
 mod listing;
 mod lookup;
 mod namespaces;
+mod node_data;
 mod node_id;
 mod nodes;
 mod pods;
 mod port;
-pub mod requirements;
+pub mod private_volumes;
+mod requirements;
 mod selection;
 mod spec;
 mod state;
@@ -130,9 +132,9 @@ pub async fn run(global: &Global, line: &CommandLine, args: ClusterArgs) -> anyh
         Verb::Stop { cluster_name, timeout } => {
             lifecycle::stop(&named(cluster_name)?, timeout.positive().unwrap_or_default()).await?;
         }
-        Verb::Delete { cluster_name, node: None } => lifecycle::delete(&named(cluster_name)?)?,
-        Verb::Delete { cluster_name, node: Some(node) } => {
-            nodes::delete(&Cluster::open(&named(cluster_name)?)?, node).await?;
+        Verb::Delete { cluster_name, node: None, .. } => lifecycle::delete(&named(cluster_name)?)?,
+        Verb::Delete { cluster_name, node: Some(node), yes } => {
+            nodes::delete(&Cluster::open(&named(cluster_name)?)?, node, yes).await?;
         }
         Verb::Nodes { target, listing } => listing::nodes(&select(target)?, &listing)?,
         Verb::Shell { target, node, command } => {

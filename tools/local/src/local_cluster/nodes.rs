@@ -11,6 +11,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use skiff_admin::confirm::confirm_warning;
 use skiff_admin::registries::{DIAL_SOCKET_VARIABLE, IMAGE_CACHE_VARIABLE, LAYER_STORE_VARIABLE};
 use skiff_cli::manifest::text;
 use skiff_cli::out::{print, tell};
@@ -23,7 +24,7 @@ use super::args::Boot;
 use super::control::{Launch, MachineStatus, Request};
 use super::spec::{CLUSTER_MOUNT, HOST_ADDRESS_VARIABLE, LAYER_STORE_LINK, NodeId, in_node};
 use super::state::{Cluster, create_private};
-use super::{binary, context, namespaces, requirements};
+use super::{binary, context, namespaces, node_data, requirements};
 
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -304,7 +305,12 @@ pub async fn heal(
     Ok(())
 }
 
-pub async fn delete(cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
+pub async fn delete(cluster: &Cluster, node: NodeId, yes: bool) -> anyhow::Result<()> {
+    if !node.is_server() {
+        let warnings = node_data::warnings(cluster, node).await;
+        warnings.iter().for_each(|warning| tell(format_args!("warning: {warning}\n")));
+        ensure!(warnings.is_empty() || yes || confirm_warning(), "{node} was not deleted");
+    }
     cluster.request(&Request::Remove(node))?;
     let (api, name) = (context::api(cluster)?, node.to_string());
     let (target, options) = (Target::one(&resource::NODES, "", &name), Default::default());

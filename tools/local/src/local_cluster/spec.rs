@@ -26,6 +26,11 @@ pub const CLUSTER_MOUNT: &str = "/run/cluster";
 /// A node's link to the shared layers. Its snapshots use this path, so the state directory can move.
 pub const LAYER_STORE_LINK: &str = "/var/lib/skiff-layers";
 
+/// The directories of a node's root that start empty.
+pub const EMPTY_DIRS: [&str; 3] = ["tmp", "var", "host"];
+/// The writable directories of a node's root that have a link to each of the host's entries.
+pub const LINKED_DIRS: [&str; 4] = ["etc", "mnt", "opt", "srv"];
+
 /// The path under which a node sees an absolute path of the host.
 pub fn in_node(path: &Path) -> PathBuf {
     Path::new("/host").join(path.strip_prefix("/").unwrap_or(path))

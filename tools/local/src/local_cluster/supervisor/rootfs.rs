@@ -19,18 +19,15 @@ use skiff_host::cgroup::Hierarchy;
 use skiff_host::rootless;
 
 use super::cgroup;
+use crate::local_cluster::private_volumes;
 use crate::local_cluster::requirements::{self, HIDDEN};
 use crate::local_cluster::spec::{
-    CLUSTER_MOUNT, HOST_NAME, LAYER_STORE_LINK, Mount, NodeId, in_node,
+    CLUSTER_MOUNT, EMPTY_DIRS, HOST_NAME, LAYER_STORE_LINK, LINKED_DIRS, Mount, NodeId, in_node,
 };
 use crate::local_cluster::state::{Cluster, create_private, entries, layer_store};
 
 const OLD_ROOT: &str = "/.old";
-/// Directories that start empty.
-const EMPTY: [&str; 3] = ["tmp", "var", "host"];
-/// Writable directories with a link to each of the host's entries.
-const LINKED: [&str; 4] = ["etc", "mnt", "opt", "srv"];
-/// Entries of those directories that are the node's own.
+/// Entries of `LINKED_DIRS` that are the node's own.
 const OWN: [&str; 8] =
     ["skiff", "cni", "containerd", "kubernetes", "hostname", "hosts", "machine-id", "resolv.conf"];
 const SECURITY_FS: &str = "/sys/kernel/security";
@@ -42,6 +39,7 @@ pub fn init(node: NodeId, own_cgroups: bool) -> anyhow::Result<()> {
     let cluster = Cluster::at(std::env::current_dir()?)?;
     let hierarchies = if own_cgroups { cgroup::hierarchies() } else { Vec::new() };
     let (dir, root) = (cluster.node_dir(node), cluster.node_dir(node).join("root"));
+    let private = private_volumes::mounts(&dir)?;
     // PATH and symbolic links lead elsewhere in the node.
     let (programs, cat) = (requirements::programs_found(), requirements::find("cat"));
     let kinds = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
@@ -65,7 +63,8 @@ pub fn init(node: NodeId, own_cgroups: bool) -> anyhow::Result<()> {
     for (name, path) in programs {
         symlink(in_node(&path), Path::new("/run/bin").join(name))?;
     }
-    for extra in cluster.spec.options.of_node(node).into_iter().flat_map(|own| &own.mounts) {
+    let configured = cluster.spec.options.of_node(node).into_iter().flat_map(|own| &own.mounts);
+    for extra in configured.chain(&private) {
         mount_extra(&old(&extra.host), extra)
             .with_context(|| format!("mount {}", extra.host.display()))?;
     }
@@ -133,12 +132,12 @@ fn mount_host() -> anyhow::Result<()> {
             Err(_) if old.is_dir() => bind(&old, &host)?,
             Err(_) => continue,
         }
-        if LINKED.contains(&name.as_str()) {
+        if LINKED_DIRS.contains(&name.as_str()) {
             fs::create_dir_all(&own)?;
             for entry in entries(&host).iter().filter(|entry| !OWN.contains(&entry.as_str())) {
                 link(host.join(entry), own.join(entry))?;
             }
-        } else if !EMPTY.contains(&name.as_str()) {
+        } else if !EMPTY_DIRS.contains(&name.as_str()) {
             target.map_or_else(|_| bind(&old, &own), |target| Ok(link(target, &own)?))?;
         }
     }
