@@ -25,6 +25,7 @@ from . import (
     python_clients,
     records,
     restarts,
+    restore,
     routes,
     why,
     writes,
@@ -36,7 +37,8 @@ from .rest import Size
 
 COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": peers.clean_build, "pull": peers.pull, "store": peers.store,
                                             "backup": backup.main, "envtest": envtest.main, "memory": memory.main, "publish": publish.main,
-                                            "move": move.main, "records": records.main, "writes": writes.main, "jobs": jobs.main}
+                                            "move": move.main, "records": records.main, "writes": writes.main, "jobs": jobs.main,
+                                            "restore": restore.main}
 # These run on a temporary host.
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
@@ -49,7 +51,7 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
 def main(verb: str = "all", *arguments: str) -> None:
     verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
     require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
-    takes_number = verb in ("churn", "pull", "backup", "move", "memory", "restarts", "jobs")
+    takes_number = verb in ("churn", "pull", "backup", "restore", "move", "memory", "restarts", "jobs")
     numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * takes_number
     require(all(map(str.isdigit, numbers)), f"{verb}: expected a number, not {' '.join(numbers)}")
     try:

@@ -4,6 +4,7 @@
 mod expired;
 mod ingress;
 mod plan;
+pub mod replaced;
 pub mod revoked;
 mod token;
 
@@ -250,7 +251,8 @@ impl Join for JoinHandler {
             }
             None => Client::of(&request)?,
         };
-        Ok(self.take_in(client, request.into_inner()).await.map(Response::new)?)
+        let source = source_address(&request);
+        Ok(self.take_in(client, source, request.into_inner()).await.map(Response::new)?)
     }
 
     async fn ingress_certificate(
@@ -272,7 +274,8 @@ impl Join for JoinHandler {
             }
             None => Client::of(&request)?,
         };
-        Ok(self.take_in_server(client, request.into_inner()).await.map(Response::new)?)
+        let source = source_address(&request);
+        Ok(self.take_in_server(client, source, request.into_inner()).await.map(Response::new)?)
     }
 
     async fn servers(
@@ -345,6 +348,7 @@ impl JoinHandler {
     async fn take_in(
         &self,
         client: Option<Client>,
+        source: Option<IpAddr>,
         request: NodeRequest,
     ) -> Result<NodeResponse, Status> {
         let renewing = client.filter(|client| client.user.node() == Some(request.name.as_str()));
@@ -366,6 +370,10 @@ impl JoinHandler {
             reserved: &reserved,
             renews_from: renewing.as_ref().and_then(|renewing| renewing.address),
         };
+        if !known {
+            self.replace_lost_node(&request.name, candidate.key, source, candidate.addresses)
+                .await?;
+        }
         let registered = self.nodes().await?;
         let expired = renewing.as_ref().filter(|renewing| renewing.has_expired);
         if expired.is_some() {
@@ -409,6 +417,7 @@ impl JoinHandler {
     async fn take_in_server(
         &self,
         client: Option<Client>,
+        source: Option<IpAddr>,
         request: ServerRequest,
     ) -> Result<ServerResponse, Status> {
         let own = format!("{WITNESS}{}", request.name);
@@ -441,6 +450,9 @@ impl JoinHandler {
             }
             let files = servers.vouch(name, address, &machine).await?;
             return Ok(ServerResponse { files, ..ServerResponse::default() });
+        }
+        if role == MemberRole::Server {
+            self.replace_lost_node(name, &machine.key_hash, source, &[address]).await?;
         }
         let nodes = self.nodes().await?;
         // A witness may be on a node's machine, and is none itself.
@@ -501,6 +513,10 @@ impl JoinHandler {
         if user.is_empty() || user.len() > MAX_USER_BYTES || user.chars().any(char::is_control) {
             return Err(Status::bad_request(format!("{user:?} is not a valid user name")));
         }
+        self.revoke_certificates(user).await
+    }
+
+    async fn revoke_certificates(&self, user: &str) -> Result<(), Status> {
         self.revoked.revoke(user).await?;
         tracing::info!(user, "revoked certificates");
         let Some(name) = user.strip_prefix("system:node:") else { return Ok(()) };

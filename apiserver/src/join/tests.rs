@@ -84,23 +84,26 @@ async fn a_starting_server_does_not_call_its_own_token_unknown() {
     let stored = watch::Sender::new(false);
     Arc::get_mut(&mut handler.config).expect("not shared").has_initial_tokens = stored.subscribe();
     let request = request(dir.path(), "abcdef.0123456789abcdef");
-    assert_eq!(handler.take_in(None, request.clone()).await.expect_err("too early").code, 503);
+    assert_eq!(
+        handler.take_in(None, None, request.clone()).await.expect_err("too early").code,
+        503
+    );
     put_token(&api);
     stored.send_replace(true);
-    handler.take_in(None, request).await.expect("joins");
+    handler.take_in(None, None, request).await.expect("joins");
 }
 
 #[tokio::test]
 async fn a_token_makes_a_node_and_nothing_else() {
     let dir = tempfile::tempdir().expect("a folder");
     let (api, handler) = handler(dir.path()).await;
-    let refused = handler.take_in(None, request(dir.path(), "")).await.expect_err("no token");
+    let refused = handler.take_in(None, None, request(dir.path(), "")).await.expect_err("no token");
     assert_eq!(refused.code, 401);
     let asked = request(dir.path(), "abcdef.0123456789abcdef");
-    let refused = handler.take_in(None, asked.clone()).await.expect_err("no such token");
+    let refused = handler.take_in(None, None, asked.clone()).await.expect_err("no such token");
     assert!(refused.message.contains("this cluster has no token abcdef"), "{refused}");
     put_token(&api);
-    let joined = handler.take_in(None, asked).await.expect("joins");
+    let joined = handler.take_in(None, None, asked).await.expect("joins");
     assert_eq!(joined.settings["cluster-cidr"], "10.42.0.0/16");
     for pem in [&joined.client_pem, &joined.serving_pem] {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
@@ -116,7 +119,7 @@ async fn a_token_makes_a_node_and_nothing_else() {
         certificate.leaf.key_hash = key_hash.into();
         let certificate = Arc::new(certificate);
         let client = Client { user, certificate, has_expired: false, address: None };
-        handler.take_in(Some(client), request(dir.path(), ""))
+        handler.take_in(Some(client), None, request(dir.path(), ""))
     };
     let key = key_hash(&joined.client_pem).expect("a key");
     renew("system:node:n1", &key).await.expect("renews");
@@ -132,8 +135,8 @@ async fn of_two_machines_that_ask_for_one_name_one_gets_it() {
     put_token(&api);
     let ask = |dir: &Path| request(dir, "abcdef.0123456789abcdef");
     let (first, second) = tokio::join!(
-        handler.take_in(None, ask(one.path())),
-        handler.take_in(None, ask(two.path()))
+        handler.take_in(None, None, ask(one.path())),
+        handler.take_in(None, None, ask(two.path()))
     );
     let refused = first.and(second).expect_err("one name, two keys");
     assert!(
@@ -144,8 +147,8 @@ async fn of_two_machines_that_ask_for_one_name_one_gets_it() {
     let node = api.value(&resource::NODES, "", "n1");
     assert_eq!(node["spec"]["taints"][0]["key"], "lab");
     let again = [
-        handler.take_in(None, ask(one.path())).await,
-        handler.take_in(None, ask(two.path())).await,
+        handler.take_in(None, None, ask(one.path())).await,
+        handler.take_in(None, None, ask(two.path())).await,
     ];
     assert_eq!(again.iter().filter(|answer| answer.is_ok()).count(), 1);
 }
@@ -157,7 +160,7 @@ async fn a_revoked_machine_keeps_its_place_for_another_key() {
     let (api, handler) = handler(old.path()).await;
     put_token(&api);
     let ask = |dir: &Path| request(dir, "abcdef.0123456789abcdef");
-    let joined = handler.take_in(None, ask(old.path())).await.expect("joins");
+    let joined = handler.take_in(None, None, ask(old.path())).await.expect("joins");
     let uid = api.value(&resource::NODES, "", "n1")["metadata"]["uid"].clone();
     let node = User::new("system:node:n1", &["system:nodes"]);
     let refused = handler.revoke_all(Some(&node), "system:node:n1").await.expect_err("no master");
@@ -173,7 +176,7 @@ async fn a_revoked_machine_keeps_its_place_for_another_key() {
     assert!(told.code == 401 && told.message.contains("skiff token create"), "{told}");
     // Within the same second a certificate would look as old as the revoked one.
     let another = loop {
-        match handler.take_in(None, ask(new.path())).await {
+        match handler.take_in(None, None, ask(new.path())).await {
             Err(status) if status.code == 503 => {
                 tokio::time::sleep(Duration::from_millis(50)).await
             }
@@ -183,7 +186,7 @@ async fn a_revoked_machine_keeps_its_place_for_another_key() {
     let der = CertificateDer::from_pem_slice(another.client_pem.as_bytes()).expect("PEM");
     handler.revoked.check(&revoked::Shown::read(&der).expect("reads")).expect("counts");
     assert_eq!(api.value(&resource::NODES, "", "n1")["metadata"]["uid"], uid);
-    handler.take_in(None, ask(old.path())).await.expect_err("the old key");
+    handler.take_in(None, None, ask(old.path())).await.expect_err("the old key");
 }
 
 #[tokio::test]
@@ -197,7 +200,7 @@ async fn a_token_for_agents_makes_no_server() {
         peer_url: "https://10.0.0.2:2380".into(),
         ..ServerRequest::default()
     };
-    let refused = handler.take_in_server(None, asked).await.expect_err("for agents");
+    let refused = handler.take_in_server(None, None, asked).await.expect_err("for agents");
     assert!(refused.message.contains("--role server"), "{refused}");
 }
 

@@ -7,7 +7,6 @@ use serde_json::json;
 use skiff_client::{List, ListOptions, Target};
 use skiff_proto::copies::{Catalog, Observed, collect};
 use skiff_proto::model::{ALL_NAMESPACES, ConfigMap};
-use skiff_proto::node::predates_restore;
 use skiff_proto::resource::{
     CONFIG_MAPS, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
 };
@@ -16,6 +15,7 @@ use skiff_proto::{FieldSelector, Model, Object, Resource, Status, names};
 use super::caller::Caller;
 use super::history::document;
 use super::tokens::answer;
+use crate::join::replaced;
 
 impl Caller {
     pub(super) async fn copies(&self, target: &Target) -> Result<Arc<Object>, Status> {
@@ -56,19 +56,11 @@ impl Caller {
 
     /// The nodes that have not renewed their Lease since the cluster was restored.
     async fn silent_nodes(&self) -> Result<BTreeSet<String>, Status> {
-        let servers = self.registry.config.join.as_ref().and_then(|join| join.servers.as_ref());
-        let epoch = servers.map_or(0, |servers| servers.exchange_epochs(None).number);
+        let epoch = self.registry.config.join.as_ref().map_or(0, |join| join.epoch());
         if epoch == 0 {
             return Ok(BTreeSet::new());
         }
-        let leases = self.stored(&LEASES, "kube-node-lease").await?;
-        let revision = |version: &str| version.parse().unwrap_or(u64::MAX);
-        let current = revision(&leases.resource_version);
-        let silent = leases
-            .items
-            .iter()
-            .filter(|lease| predates_restore(revision(lease.resource_version()), current, epoch));
-        Ok(silent.map(|lease| lease.name().to_owned()).collect())
+        Ok(replaced::silent_nodes(&self.stored(&LEASES, replaced::LEASE_NAMESPACE).await?, epoch))
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod plan;
 mod recording;
+mod recreate;
 mod response;
 
 use std::fmt::Write;

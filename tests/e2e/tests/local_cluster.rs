@@ -38,6 +38,11 @@ fn clones_are_consistent_and_independent() {
 }
 
 #[test]
+fn a_clone_has_its_own_volumes_and_backups() {
+    run("volumes");
+}
+
+#[test]
 fn administration_commands_act_on_the_cluster_of_the_context() {
     run("administration");
 }

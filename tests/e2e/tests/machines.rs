@@ -8,6 +8,7 @@ mod acme;
 mod address;
 mod authority;
 mod connections;
+mod disaster;
 mod encryption;
 mod expiry;
 mod faults;

@@ -111,10 +111,10 @@ fn check_snapshot_directory(cluster: &Cluster, dir: &Path, plain: &str) {
 }
 
 /// A MinIO server on the host's loopback, with the bucket `backups`.
-struct Minio(std::process::Child);
+pub struct Minio(std::process::Child);
 
 impl Minio {
-    fn start(host: &Host, dir: &Path) -> Self {
+    pub fn start(host: &Host, dir: &Path) -> Self {
         std::fs::create_dir_all(dir.join("minio/backups")).expect("a bucket");
         let mut command = host.command(skiff_e2e::programs::path("minio").to_str().expect("UTF-8"));
         command.args(["server", "--quiet", "--address", "127.0.0.1:9000"]).arg(dir.join("minio"));

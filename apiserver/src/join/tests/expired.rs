@@ -19,7 +19,7 @@ impl Lab {
         let (api, mut handler) = handler(dir.path()).await;
         put_token(&api);
         Arc::get_mut(&mut handler.config).expect("not shared").lifetime = Duration::ZERO;
-        let joined = handler.take_in(None, request(dir.path(), TOKEN)).await.expect("joins");
+        let joined = handler.take_in(None, None, request(dir.path(), TOKEN)).await.expect("joins");
         let end = skiff_kit::pki::expires_at(&joined.client_pem).expect("a certificate");
         skiff_kit::clock::until(end + Duration::from_secs(1)).await;
         Self { dir, api, handler, joined, connection: Arc::default() }

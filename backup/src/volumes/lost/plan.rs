@@ -243,7 +243,10 @@ impl<'a> Placer<'a> {
             let name = &node.metadata.name;
             // An earlier attempt may have chosen this node, and pods may be waiting on it.
             let is_elsewhere = group.steps.iter().any(|step| plan::node_of(&step.volume) != name);
-            let groups = self.placed.iter().filter(|(placed, _)| placed == name).count();
+            let neighbors = self.neighbors(name);
+            let siblings =
+                neighbors.iter().filter(|other| group.pods.iter().any(|pod| avoids(pod, other)));
+            let users = neighbors.iter().filter(|pod| claims_of(pod).next().is_some());
             let is_tight = fit.copied_bytes > 0 && fit.spare_bytes == 0;
             let is_unfit = obstacle(node).is_some() || node.spec.unschedulable;
             (
@@ -251,7 +254,8 @@ impl<'a> Placer<'a> {
                 is_tight,
                 fit.copied_bytes,
                 is_elsewhere,
-                groups,
+                siblings.count(),
+                users.count(),
                 std::cmp::Reverse(fit.spare_bytes),
             )
         });
@@ -314,17 +318,22 @@ impl<'a> Placer<'a> {
         Ok(fit)
     }
 
+    /// The pods that run on a node, and those that the plan has put there.
+    fn neighbors(&self, node: &str) -> Vec<&'a Pod> {
+        let is_waiting =
+            |pod: &Pod| claims_of(pod).any(|key| self.lost.iter().any(|of| of.key() == key));
+        let running =
+            self.now.live_pods().filter(|pod| pod.spec.node_name == node && !is_waiting(pod));
+        let placed = self.placed.iter().filter(|(placed, _)| *placed == node).map(|(_, pod)| *pod);
+        running.chain(placed).collect()
+    }
+
     /// Fails if a pod of the group could never run on the node.
     fn check_pods(&self, group: &Group<'a>, node: &Node) -> Result<(), Unfit> {
         let name = &*node.metadata.name;
         let is_lost =
             |key: &ObjectKey| self.now.copies.of(key).is_some_and(|of| of.state.is_lost());
-        let is_waiting =
-            |pod: &Pod| claims_of(pod).any(|key| self.lost.iter().any(|of| of.key() == key));
-        let running =
-            self.now.live_pods().filter(|pod| pod.spec.node_name == name && !is_waiting(pod));
-        let placed = self.placed.iter().filter(|(placed, _)| *placed == name).map(|(_, pod)| *pod);
-        let neighbors: Vec<&Pod> = running.chain(placed).collect();
+        let neighbors = self.neighbors(name);
         for pod in &group.pods {
             let pod_name = &pod.metadata.name;
             for key in claims_of(pod).filter(|key| !is_lost(key)) {
@@ -352,6 +361,16 @@ impl<'a> Placer<'a> {
 
 /// Why a node cannot take a group, as the rest of a sentence that begins with the node.
 struct Unfit(String);
+
+/// True if both are replicas of one workload, or a topology spread constraint of `pod` counts `other`.
+fn avoids(pod: &Pod, other: &Pod) -> bool {
+    let owner = |pod: &Pod| pod.metadata.controller().map(|owner| owner.uid.clone());
+    let constraints = pod.spec.topology_spread_constraints.iter();
+    let mut selectors = constraints.filter_map(|rule| rule.label_selector.as_ref()?.compile().ok());
+    pod.metadata.namespace == other.metadata.namespace
+        && (owner(pod).is_some_and(|uid| Some(uid) == owner(other))
+            || selectors.any(|selector| selector.matches(&other.metadata.labels)))
+}
 
 /// True if a required anti-affinity of `pod` keeps it from the node of `other`, in their own namespace.
 fn repels(pod: &Pod, other: &Pod) -> bool {
@@ -466,6 +485,21 @@ mod tests {
         now.pods[0].spec.node_selector.insert(HOSTNAME_LABEL.into(), "gone".into());
         let warnings = run(&now, &Options::default()).expect("a plan").warnings;
         assert!(warnings[0].contains("pod shop/both cannot run on node n1"), "{warnings:?}");
+    }
+
+    #[test]
+    fn replicas_avoid_the_node_that_already_has_the_others() {
+        let mut now = cluster(&[("a", &saved()), ("b", &saved())], &[("n1", 999), ("n2", 99)]);
+        let rule =
+            json!({"topologyKey": HOSTNAME_LABEL, "labelSelector": {"matchLabels": {"app": "db"}}});
+        let spec = |node: &str| json!({"nodeName": node, "topologySpreadConstraints": [rule]});
+        now.pods = vec![
+            pod("db-0", &["a"], spec("")),
+            pod("db-1", &["b"], spec("")),
+            pod("db-2", &[], spec("n1")),
+            pod("db-3", &[], spec("n1")),
+        ];
+        assert_eq!(nodes(&now), ["n2", "n2"]);
     }
 
     #[test]

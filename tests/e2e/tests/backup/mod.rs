@@ -1,9 +1,12 @@
 //! `skiff backup` with real containers.
 
 mod consistency;
+mod copies;
 mod logs;
+mod model;
 mod parts;
 mod release_check;
+mod small_disk;
 mod tenants;
 
 use std::fs;
@@ -15,6 +18,8 @@ use skiff_e2e::cluster::{Cluster, binary, folder};
 use skiff_e2e::host::Host;
 use skiff_e2e::machines::Machines;
 use skiff_e2e::{TIMEOUT, eventually};
+
+use self::small_disk::SmallDisk;
 
 /// A claim and its pod, whose hooks leave a trace in the volume.
 fn workload(name: &str, node: &str) -> String {

@@ -291,5 +291,7 @@ hints() { . ./hints.sh; }
 images() { . ./images.sh; }
 # shellcheck source=/dev/null
 administration() { . ./administration.sh; }
+# shellcheck source=/dev/null
+volumes() { . ./volumes.sh; }
 
 "$1"

@@ -24,7 +24,13 @@ fn backups_restore(name: &str) {
                 if verb == "restore" {
                     command.arg("--data-dir").arg(data);
                 }
-                run(&mut command);
+                let done = command.output().unwrap();
+                let warnings = String::from_utf8_lossy(&done.stderr);
+                assert!(done.status.success(), "{warnings}");
+                assert!(
+                    verb == "verify" || warnings.contains("without its settings"),
+                    "{warnings}"
+                );
             }
             // The test's server has another name, and renaming would change the volume.
             std::fs::remove_file(data.join("restored-node")).unwrap();
