@@ -17,8 +17,11 @@ pub const KUBECONFIG: &str = "/etc/skiff/skiff.yaml";
 pub const LOCK_FILE: &str = "server.lock";
 /// Marks a data directory while `skiff cleanup` empties it, so that the command can be repeated.
 pub const CLEANUP_MARKER: &str = ".skiff-cleanup";
+/// Marks a data directory while a backup is restored to it, so that no server creates a cluster there.
+pub const RESTORE_MARKER: &str = "unfinished-restore";
 /// Files that only a data directory has.
-const DATA_SIGNS: [&str; 9] = [
+const DATA_SIGNS: [&str; 10] = [
+    RESTORE_MARKER,
     "node-name",
     "store/member",
     "tls/cluster-ca.crt",
@@ -32,7 +35,8 @@ const DATA_SIGNS: [&str; 9] = [
 /// The directories that a node or a server writes to from its start.
 pub const STATE_DIRS: [&str; 8] =
     ["store", "tls", "encryption", "agent", "containerd", "kubelet", "runtime", "cni"];
-const DATA_FILES: [&str; 10] = [
+const DATA_FILES: [&str; 11] = [
+    RESTORE_MARKER,
     "cluster.json",
     "snapshots.json",
     "backups.json",

@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use skiff_archive::{Entry, Metadata, Sink, Time};
+use skiff_cluster::directories::RESTORE_MARKER;
 use skiff_host::disk::Disks;
 use skiff_host::file;
 use skiff_kit::pki::write_private;
@@ -72,6 +73,12 @@ pub fn restore_host(
     if !request.skip_space_check {
         check_space(&directories)?;
     }
+    let marker = data_dir.join(RESTORE_MARKER);
+    if !request.dry_run {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(data_dir);
+        created.map_err(BackupError::file("create", data_dir))?;
+        write_private(&marker, b"").map_err(std::io::Error::other)?;
+    }
     let snapshot = stored.open_snapshot(data_dir, progress)?;
     warn_of_gaps(&index, progress);
     let is_restored_here = |volume: &&Volume| volume.node() == index.node && volume.is_included();
@@ -105,6 +112,7 @@ pub fn restore_host(
     let warnings = snapshot.restore(request).inspect_err(|_| _ = staged.keep())?.warnings;
     warnings.iter().for_each(|warning| progress.warn(warning));
     catalog::save_restored(data_dir, &catalog)?;
+    fs::remove_file(&marker).map_err(BackupError::file("remove", &marker))?;
     Ok(restored)
 }
 
@@ -174,7 +182,7 @@ pub fn directories(
         let label = volume.label();
         let is_here = volume.node() == index.node && !request.no_volumes;
         match &volume.data {
-            Data::Skipped { reason } => progress.warn(&format!("the backup lacks the data of {label}: {reason}")),
+            Data::Skipped { .. } => progress.warn(&format!("the backup lacks the data of {label}. Once the cluster runs, --lost-claims also looks in older backups")),
             Data::Absent => progress.warn(&format!("the backup lacks the data of {label}, which was being deleted or restored")),
             Data::Archive { .. } if !is_here && volume.claim.is_none() => progress.warn(&format!(
                 "{label} has no claim, and is not restored. To get its data, use --claim once the cluster runs"

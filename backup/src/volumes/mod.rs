@@ -119,6 +119,8 @@ pub enum BackupError {
         "claims that still have no data: {0}. Correct the causes above, and run the command again"
     )]
     ClaimsLeft(usize),
+    #[error("nothing was restored. Claims that could not be checked: {0}")]
+    ClaimsUnchecked(usize),
     #[error("{0}. To leave the volumes for --lost-claims, which uses all nodes, add --no-volumes")]
     HostTooSmall(space::NoSpace),
     #[error(transparent)]

@@ -14,8 +14,8 @@ use skiff_client::rest::Rest;
 use skiff_proto::Status;
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::grpc::join::{Server as Member, ServersRequest};
-use skiff_proto::model::Node;
-use skiff_proto::resource::NODES;
+use skiff_proto::model::{Node, Pod};
+use skiff_proto::resource::{NODES, PODS};
 use skiff_proto::value::{items_at, text_at};
 
 use super::{BackupError, Cluster};
@@ -71,9 +71,11 @@ impl Cluster {
         self.wait(futures_util::future::join_all(members.into_iter().map(read)))
     }
 
-    /// The imported and other pinned images that containers use. It leaves out the nodes that do not respond.
+    /// The imported and other pinned images that containers use. For a node that does not respond, it
+    /// has those that its pods name and another node has pinned.
     pub(super) fn pinned_images(&self) -> Result<Vec<String>, BackupError> {
         let mut nodes: Vec<Node> = self.list(&NODES, "")?;
+        let count = nodes.len();
         nodes.retain(Node::is_ready);
         let list = |node: Node| async move {
             let path = format!("/api/v1/nodes/{}/images?action=list", node.metadata.name);
@@ -84,7 +86,17 @@ impl Cluster {
         let responses: Vec<Value> =
             self.wait(stream::iter(nodes).map(list).buffer_unordered(PARALLEL_NODES).collect())?;
         let images = responses.iter().flat_map(|response| items_at(response, "/images"));
-        let pinned = images.filter(|image| image["pinned"] == true && image["inUse"] == true);
+        let mut named = BTreeSet::new();
+        if responses.iter().filter(|response| !response.is_null()).count() < count {
+            let pods: Vec<Pod> = self.list(&PODS, "")?;
+            let containers = pods.iter().flat_map(|pod| &pod.spec.containers);
+            named.extend(containers.map(|container| format!("/{}", container.image)));
+        }
+        let is_used = |image: &Value| {
+            let name = format!("/{}", text_at(image, "/name"));
+            image["inUse"] == true || named.iter().any(|short| name.ends_with(short))
+        };
+        let pinned = images.filter(|image| image["pinned"] == true && is_used(image));
         let names: BTreeSet<_> = pinned.map(|image| text_at(image, "/name")).collect();
         Ok(names.into_iter().map(str::to_owned).collect())
     }

@@ -89,7 +89,19 @@ pub(super) fn inspect(
         damage.extend(checked.err().filter(|found| is_required || found.error.is_some()));
     }
     let newest_epoch = record.map_or(0, |record| record.newest_epoch);
-    (Disk { has_run, was_external, newest_epoch, store, damaged: damage }, admission)
+    let has_unfinished_restore =
+        settings.data_dir.join(crate::directories::RESTORE_MARKER).exists();
+    (
+        Disk {
+            has_run,
+            was_external,
+            has_unfinished_restore,
+            newest_epoch,
+            store,
+            damaged: damage,
+        },
+        admission,
+    )
 }
 
 fn inspect_store(

@@ -35,6 +35,7 @@ pub struct Disk {
     pub has_run: bool,
     /// That start used an external datastore.
     pub was_external: bool,
+    pub has_unfinished_restore: bool,
     pub newest_epoch: u64,
     pub store: StoreState,
     /// Files that cannot be derived from others.
@@ -127,6 +128,13 @@ pub enum Stop {
     )]
     StoreMissing(PathBuf),
     #[error(
+        "the restore of a backup to {} has not finished. Run the same `skiff backup restore` command again. \
+         To create an empty cluster instead, run `{}`",
+        .0.display(),
+        skiff_command::erase_node()
+    )]
+    UnfinishedRestore(PathBuf),
+    #[error(
         "this server last ran with an external datastore, and has no embedded store. Nothing was changed. Set \
          --datastore-endpoint, or run `{}` to create an empty cluster",
         skiff_command::erase_node()
@@ -206,6 +214,9 @@ fn check(observed: &Observed) -> Result<Decision, Stop> {
     }
     let is_new = match disk.store {
         StoreState::Empty if flags.server && flags.token => return Ok(Decision::Join),
+        StoreState::Empty if disk.has_unfinished_restore => {
+            return Err(Stop::UnfinishedRestore(data_dir.clone()));
+        }
         StoreState::Empty if disk.was_external => return Err(Stop::DatastoreNotSet),
         StoreState::Empty if disk.has_run => {
             return Err(Stop::StoreMissing(data_dir.join("store")));

@@ -51,7 +51,7 @@ async fn check_all(api: &dyn Api, restore: Restore, report: &mut Report) -> Resu
             if let Some(copy) = newer_copy(&claim) {
                 let list = skiff_command::admin("volume copies").arg(claim.key());
                 report.warnings.push(format!(
-                    "Warning: claim {} does not have its newest data, which is in {copy}: see `{list}`.",
+                    "Warning: claim {} may lack writes that are in {copy}: see `{list}`.",
                     claim.key()
                 ));
             }

@@ -81,7 +81,38 @@ pub fn may_be_outdated(claim: &ClaimCopies) -> bool {
     claim.live().is_some() && claim.copies.iter().any(is_forgotten)
 }
 
-/// A copy on a node with later writes than the claim's pods see.
+/// A copy on a node with writes that the claim's pods may not see.
 pub fn newer_copy(claim: &ClaimCopies) -> Option<&DataCopy> {
-    claim.newer_than(claim.live()?).find(|copy| is_forgotten(copy))
+    let live = claim.live()?;
+    let newer = claim.newer_than(live).find(|copy| is_forgotten(copy));
+    // A database writes when it starts, so a restored claim soon looks newer than the directory that
+    // its former node has brought back.
+    let is_unsaved = |copy: &DataCopy| {
+        let mut saved = claim.copies.iter().filter(|other| !other.can_undelete());
+        !saved.any(|other| other.modified == copy.modified)
+    };
+    let is_stranded = |copy: &&DataCopy| copy.can_undelete() && copy.expires.is_none();
+    newer.or_else(|| claim.copies.iter().filter(is_stranded).find(|copy| is_unsaved(copy)))
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_proto::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_stranded_directory_counts_unless_a_backup_has_its_last_write() {
+        let copy = |kind, modified| DataCopy {
+            kind,
+            modified: Timestamp::from_unix(modified),
+            ..DataCopy::default()
+        };
+        for (written, is_named) in [(20, true), (10, false)] {
+            let stranded = copy(CopyKind::Unattached, written);
+            let copies = vec![copy(CopyKind::Live, 30), stranded, copy(CopyKind::Backup, 10)];
+            let claim = ClaimCopies { copies, ..ClaimCopies::default() };
+            assert_eq!(newer_copy(&claim).is_some(), is_named);
+        }
+    }
 }

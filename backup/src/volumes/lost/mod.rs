@@ -53,6 +53,10 @@ impl LostRequest<'_> {
             && self.claim.as_ref().is_none_or(|key| *key == claim.key())
     }
 
+    fn cannot_check(&self, claim: &ClaimCopies) -> bool {
+        claim.state == ClaimState::Unknown && self.covers(claim)
+    }
+
     fn lost<'a>(&self, copies: &'a Copies) -> Vec<&'a ClaimCopies> {
         copies.claims.iter().filter(|claim| claim.state.is_lost() && self.covers(claim)).collect()
     }
@@ -94,6 +98,10 @@ pub fn restore_lost(
         return Err(BackupError::ClaimsLeft(plan.skipped.len()));
     }
     if plan.steps.is_empty() {
+        let unknown = now.copies.claims.iter().filter(|claim| request.cannot_check(claim)).count();
+        if unknown > 0 {
+            return Err(BackupError::ClaimsUnchecked(unknown));
+        }
         (options.report)("No claim is known to lack its data");
     }
     Ok(())
@@ -280,9 +288,7 @@ fn show<'a>(
              exists, it may have newer data: connect it to this server first"
         ));
     }
-    let is_unknown =
-        |claim: &&ClaimCopies| claim.state == ClaimState::Unknown && request.covers(claim);
-    for claim in now.copies.claims.iter().filter(is_unknown) {
+    for claim in now.copies.claims.iter().filter(|claim| request.cannot_check(claim)) {
         let delete = skiff_command::admin("delete node").arg(&claim.node);
         progress.warn(&format!(
             "claim {} is left alone, because its node cannot be checked. If that node is permanently lost, \

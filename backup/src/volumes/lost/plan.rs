@@ -160,8 +160,10 @@ fn choose(
     };
     let was_used = volume.metadata.annotations.contains_key(FOLDER_MADE);
     // A claim that never had data must not get that of an earlier claim with its name.
-    let mut usable = claim.copies.iter().filter(is_usable);
-    let chosen = usable.find(|copy| was_used || copy.claim_uid == claim.uid);
+    let usable = claim.copies.iter().filter(is_usable);
+    let usable = Vec::from_iter(usable.filter(|copy| was_used || copy.claim_uid == claim.uid));
+    let is_current = |copy: &&DataCopy| !usable.iter().any(|later| supersedes(later, copy));
+    let chosen = usable.iter().copied().find(is_current);
     // The command was not given the place of a backup that is newer.
     let lacks_place = |chosen: &&DataCopy| {
         now.usable_backups.is_empty()
@@ -174,6 +176,17 @@ fn choose(
         None if now.excluded.contains(&claim.key()) => Some(Source::Excluded),
         None => options.allow_empty.then_some(Source::Empty),
     }
+}
+
+/// True if the claim had the data of `later` after that of `earlier`. Its files may still be older, because
+/// the user has rolled the claim back.
+fn supersedes(later: &DataCopy, earlier: &DataCopy) -> bool {
+    // For the other copies, it is not known when the claim last had them.
+    let last_used = |copy: &DataCopy| {
+        copy.taken.filter(|_| copy.kind == CopyKind::Backup || copy.expires.is_some())
+    };
+    let is_later = last_used(later).zip(last_used(earlier)).is_some_and(|(a, b)| a > b);
+    is_later && earlier.is_newer_than(later)
 }
 
 fn groups(steps: Vec<Step>, now: &Observed) -> Vec<Group<'_>> {
@@ -453,6 +466,22 @@ mod tests {
         assert_eq!(step(Options::default()).node, "b");
         let named = step(Options { only_backups: true, ..Options::default() });
         assert_eq!((named.source.copy(), &*named.node), (Some(&all[2]), "a"));
+    }
+
+    #[test]
+    fn a_rollback_stays_in_effect() {
+        let backup = |id: &str, modified: i64, taken: i64| DataCopy {
+            id: id.to_owned(),
+            modified: skiff_proto::Timestamp::from_unix(modified),
+            taken: skiff_proto::Timestamp::from_unix(taken),
+            ..saved()[0].clone()
+        };
+        let all =
+            [backup("damaged", 20, 21), backup("rolled-back", 10, 31), backup("good", 10, 11)];
+        let mut now = cluster(&[("db", &all)], &[("a", 99)]);
+        now.usable_backups = all.iter().map(|copy| copy.id.clone()).collect();
+        let plan = run(&now, &Options::default()).expect("a plan");
+        assert_eq!(plan.steps[0].source.copy(), Some(&all[1]));
     }
 
     #[test]

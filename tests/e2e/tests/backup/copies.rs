@@ -134,8 +134,7 @@ fn a_stranded_directory_and_a_lost_node_need_one_command() {
 
     backup(cluster, "create one").expect("succeeds");
     machines.agents[0].clean_up();
-    let output = backup(cluster, "restore --lost-claims").expect("succeeds");
-    assert!(output.contains("delete node node-2"), "{output}");
+    fails(cluster, "restore --lost-claims", "delete node node-2");
     cluster.skiff(&["delete", "node", "node-2"]);
     wait_for_output(cluster, "why pvc/db", "the backup one");
     wait_for_output(cluster, "status", "backup restore --lost-claims --dir");

@@ -125,6 +125,12 @@ fn the_manual_brings_a_lost_cluster_back_on_other_machines() {
     north.sh(&format!("echo 'eviction-hard: {EVICTION_HARD}' >>/etc/skiff/config.yaml"));
     wait_for(north, "skiff backup list --s3", "Complete");
     north.sh("echo wrong >/tmp/wrong; ! skiff backup restore --s3 --passphrase-file /tmp/wrong && [ ! -e /var/lib/skiff/store ]");
+    // A restore that fails halfway leaves no host that starts an empty cluster.
+    let state = north.sh(
+        "mkdir -p /var/lib/skiff && touch /var/lib/skiff/volumes && ! skiff backup restore --s3 && ! systemctl start skiff && \
+         rm /var/lib/skiff/volumes && systemctl show -p StatusText skiff",
+    );
+    assert!(state.contains("has not finished"), "{state}");
     let output = follow(north, "2. Restore the cluster", "3. Join the other nodes");
     for expected in ["10.60.0.0/16", "shop.test", "skiff.local/demo-web:1", "--lost-claims"] {
         assert!(output.contains(expected), "{expected}: {output}");
@@ -138,12 +144,12 @@ fn the_manual_brings_a_lost_cluster_back_on_other_machines() {
         token.trim()
     ));
     wait_for(north, "skiff get node south", " Ready ");
-    north.sh("skiff image import --node north --node south /opt/images/demo-web-1.tar");
     let status = north.sh("! skiff status");
     assert!(status.contains("skiff backup restore --lost-claims --s3"), "{status}");
 
     let output = follow(north, "4. Restore the remaining claims", "5. Finish");
     assert!(output.contains("(2 of 2)"), "{output}");
+    north.sh("skiff image import --all-nodes /opt/images/demo-web-1.tar");
     for number in 0..REPLICAS {
         wait_for(
             north,

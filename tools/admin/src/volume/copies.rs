@@ -84,7 +84,7 @@ fn show(copies: &Copies, restore: Restore, is_one_claim: bool) {
     if !rows.is_empty() {
         table::layout(&header, &rows, true).lines().for_each(say);
     } else if !is_one_claim {
-        tell(format_args!("No copies found\n"));
+        tell(format_args!("No copies found. -A lists those of all namespaces\n"));
     }
     for claim in &copies.claims {
         if let Some(cause) = claim.cause() {

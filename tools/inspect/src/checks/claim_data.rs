@@ -57,10 +57,10 @@ pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
     let copies = copies_in(facts, &key.namespace, &key)?;
     let Some(cause) = copies.cause() else {
         let newer = newer_copy(copies)?;
-        let finding = Cause::Outdated.at(claim, "does not have its newest data");
+        let finding = Cause::Outdated.at(claim, format!("may lack writes that are in {newer}"));
         let list = skiff_command::admin("volume copies").arg(&key);
         let command = restore(facts).copy(&key, newer)?;
-        let fix = format!("Compare the copies with `{list}`. To use the newer one, run {command}.");
+        let fix = format!("Compare the copies with `{list}`. To use that one, run {command}.");
         facts.warn(finding.evidence(describe(copies)).fix(fix));
         return None;
     };

@@ -15,6 +15,8 @@ pub struct Data {
     pub has_claim: bool,
     /// The claim is bound to a directory that does not exist.
     pub is_lost: bool,
+    /// A killed restore has left a volume without data, to which a new claim would bind.
+    pub is_reserved: bool,
     /// What a pod would read.
     pub visible: Option<Version>,
 }
@@ -80,6 +82,10 @@ fn observe(lab: &Lab) -> Result<BTreeMap<String, Data>, String> {
         if lab.nodes.iter().any(|running| running == node) {
             return Err(format!("a volume is still being deleted: {volume}"));
         }
+    }
+    for volume in &volumes {
+        let data = all.entry(text_at(volume, "/spec/claimRef/namespace").to_owned()).or_default();
+        data.is_reserved |= volume["spec"]["claimRef"]["uid"].is_null();
     }
     for claim in lab.items("skiff get pvc -A")? {
         let data = all.entry(text_at(&claim, "/metadata/namespace").to_owned()).or_default();

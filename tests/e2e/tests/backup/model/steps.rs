@@ -22,7 +22,7 @@ pub fn take_one(lab: &Lab, sequence: &mut Sequence) {
 
     let mut choices: Vec<(&'static str, String)> = Vec::new();
     // The pods of a claim without data wait.
-    if data.visible.is_some() || !data.has_claim {
+    if data.visible.is_some() || !(data.has_claim || data.is_reserved) {
         choices.extend(vec![("write", String::new()); 3]);
     }
     if data.has_claim {
@@ -122,16 +122,17 @@ fn run_pod(lab: &Lab, sequence: &Sequence, node: &str, write: Option<Version>) -
 pub fn recover(lab: &Lab, world: &World, sequence: &mut Sequence) {
     let Some(newest) = sequence.newest(world) else { return };
     let namespace = sequence.namespace.clone();
-    if sequence.data.visible != Some(newest) {
-        let listed = lab.items(&format!("skiff volume copies {namespace}/data")).expect("lists");
-        let copy = &listed[0]["copies"][0];
+    if sequence.data.is_lost {
+        lab.sh(&format!("skiff backup restore --lost-claims -n {namespace} {PLACE}"));
+    }
+    let listed = lab.items(&format!("skiff volume copies {namespace}/data")).expect("lists");
+    let copy = &listed[0]["copies"][0];
+    if copy["kind"] != "Live" {
         let id = copy["id"].as_str().expect("an ID");
-        let command = match copy["kind"].as_str() {
-            _ if sequence.data.is_lost => {
-                format!("backup restore --lost-claims -n {namespace} {PLACE}")
-            }
-            Some("Backup") => format!("backup restore {id} --claim {namespace}/data {PLACE}"),
-            _ => format!("volume undelete {id}"),
+        let command = if copy["kind"] == "Backup" {
+            format!("backup restore {id} --claim {namespace}/data {PLACE}")
+        } else {
+            format!("volume undelete {id}")
         };
         let done = lab.try_sh(&format!("{}; skiff {command}", ensure_namespace(&namespace)));
         sequence.log.push(format!("recover: {command}\n{done:?}"));
