@@ -149,8 +149,12 @@ impl Cluster {
         }
     }
 
+    /// Those that can take any pod come first.
     pub(super) fn nodes(&self) -> Result<Vec<String>, BackupError> {
-        let nodes = self.list::<skiff_proto::model::PartialObjectMetadata>(&resource::NODES, "")?;
+        let mut nodes = self.list::<skiff_proto::model::Node>(&resource::NODES, "")?;
+        nodes.sort_by_key(|node| {
+            (!node.is_ready(), node.spec.unschedulable, !node.spec.taints.is_empty())
+        });
         Ok(nodes.into_iter().map(|node| node.metadata.name).collect())
     }
 

@@ -326,6 +326,7 @@ pub struct Observed {
     pub claim: Option<PersistentVolumeClaim>,
     /// The volume that the claim names.
     pub volume: Option<PersistentVolume>,
+    /// The first one gets a claim whose own node no longer exists.
     pub nodes: Vec<String>,
 }
 
@@ -366,7 +367,8 @@ pub fn restore_claim(
     }
     let node = match (node, &now.nodes[..]) {
         (Some(node), _) => node,
-        (None, [only]) => only,
+        // The same one for each claim, because a pod may use several.
+        (None, [first, ..]) if !exists(saved.node()) => first,
         (None, _) => saved.node(),
     };
     if !exists(node) {
@@ -508,7 +510,8 @@ pub mod tests {
         assert_eq!(volume["spec"]["claimRef"]["uid"], "u");
 
         let deleted = Observed { nodes: nodes.clone(), ..Observed::default() };
-        assert_eq!(plan(&deleted, None), Err(ClaimError::NoNode("gone".into())));
+        assert_eq!(plan(&deleted, None).expect("a plan").node, "a");
+        assert_eq!(plan(&deleted, Some("gone")), Err(ClaimError::NoNode("gone".into())));
         let ClaimPlan { new_volume, new_claim, .. } = plan(&deleted, Some("b")).expect("a plan");
         let (volume, claim) = (new_volume.expect("a volume"), new_claim.expect("a claim"));
         assert_eq!(volume["metadata"]["labels"][LOCAL_NODE], "b");

@@ -105,7 +105,7 @@ fn data_directories_of_sled_open() {
     data_directories_open("sled");
 }
 
-/// Returns the warnings.
+/// Returns the warnings, except the one that every snapshot of a release gets.
 pub fn restore(snapshot: &Path, data: &Path, passphrase: Option<&str>) -> String {
     let mut restore = Command::new(binary());
     restore.args(["snapshot", "restore", "--data-dir"]).arg(data).arg(snapshot);
@@ -119,7 +119,9 @@ pub fn restore(snapshot: &Path, data: &Path, passphrase: Option<&str>) -> String
     assert!(output.status.success(), "{warnings}");
     let restored = std::fs::read_to_string(data.join("tls/placeholder.txt")).unwrap();
     assert_eq!(restored, "restored with the snapshot\n");
-    warnings
+    let lacks_settings = |line: &&str| line.contains("without its settings");
+    assert!(warnings.lines().any(|line| lacks_settings(&line)), "{warnings}");
+    warnings.split_inclusive('\n').filter(|line| !lacks_settings(line)).collect()
 }
 
 fn snapshots_restore(name: &str, passphrase: Option<&str>) {
