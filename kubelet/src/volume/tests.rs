@@ -234,7 +234,7 @@ mod as_root {
         fs::remove_dir_all(&paths["made"]).expect("by hand");
         let lost = set_up_in(dir.path(), &pod, &lookups).expect_err("it is gone").to_string();
         tear_down(&dir.path().join("pod")).expect("tears down");
-        assert!(lost.contains("pvc-1 is missing on this node: restore it"), "{lost}");
+        assert!(lost.contains("pvc-1 is missing on this node: mount its disk"), "{lost}");
     }
 
     /// The names of claims may have dots, and any ending.

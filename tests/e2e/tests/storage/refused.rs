@@ -127,8 +127,8 @@ pub fn a_volume_that_is_gone_is_not_made_anew(cluster: &Cluster) {
     cluster.skiff(&["delete", "pod", "lost"]);
     std::fs::rename(&folder, &away).expect("moves");
     cluster.apply(&pod("lost", MOUNTED, &uses("lost")));
-    cluster.wait_described(&["pod", "lost"], "is missing on this node: restore it");
-    cluster.wait_described(&["pvc", "lost"], "is missing on this node: restore it");
+    cluster.wait_described(&["pod", "lost"], "is missing on this node: mount its disk");
+    cluster.wait_described(&["pvc", "lost"], "is missing on this node: mount its disk");
     std::fs::rename(&away, &folder).expect("moves back");
     running(cluster, "lost");
     assert_eq!(read(cluster, "lost"), "mine");
