@@ -1,5 +1,6 @@
 //! The warning about the volumes that are erased with a node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use skiff_inspect::copies::Restore;
@@ -14,7 +15,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Empty if the node has no volume data.
 pub async fn warnings(cluster: &Cluster, node: NodeId) -> Vec<String> {
-    let Some(copies) = list(cluster).await else {
+    let Some(copies) = list(cluster, &node.to_string()).await else {
         let has_volumes = cluster.node_dir(node).join("data/volumes").exists();
         return Vec::from_iter(has_volumes.then(|| format!("any volumes on {node} are erased")));
     };
@@ -33,10 +34,23 @@ pub async fn warnings(cluster: &Cluster, node: NodeId) -> Vec<String> {
     lines
 }
 
-async fn list(cluster: &Cluster) -> Option<Copies> {
+async fn list(cluster: &Cluster, node: &str) -> Option<Copies> {
     let api = context::api(cluster).ok()?;
-    let copies = skiff_inspect::snapshot::copies(&*api, ALL_NAMESPACES);
-    tokio::time::timeout(LIST_TIMEOUT, copies).await.ok()?.ok()?
+    let read = async |namespace: &str| {
+        let copies = skiff_inspect::snapshot::copies(&*api, namespace);
+        tokio::time::timeout(LIST_TIMEOUT, copies).await.ok()?.ok()?
+    };
+    let mut all = read(ALL_NAMESPACES).await?;
+    // Only the list of one namespace has the times of directories, which decide what is newest.
+    let is_affected = |claim: &&ClaimCopies| claim.copies.iter().any(|copy| copy.node == node);
+    let affected = all.claims.iter().filter(is_affected);
+    let namespaces: BTreeSet<String> = affected.map(|claim| claim.namespace.clone()).collect();
+    for namespace in namespaces {
+        let measured = read(&namespace).await?;
+        all.claims.retain(|claim| claim.namespace != namespace);
+        all.claims.extend(measured.claims);
+    }
+    Some(all)
 }
 
 /// Also true for a claim whose node is off.
