@@ -78,6 +78,7 @@ pub fn restore_lost(
         only_backups: request.backup.is_some(),
         allow_empty: options.allow_incomplete,
         skip_space_check: options.skip_space_check,
+        has_place: request.place.is_some(),
     };
     let plan = plan::plan(&lost, &now, &plan_options)?;
     let gone = nodes_to_delete(&now, &plan, request);

@@ -34,6 +34,8 @@ pub struct Options {
     /// A claim without a usable copy starts empty.
     pub allow_empty: bool,
     pub skip_space_check: bool,
+    /// The command has read a place of backups, even if it may use none of them.
+    pub has_place: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -166,7 +168,8 @@ fn choose(
     let chosen = usable.iter().copied().find(is_current);
     // The command was not given the place of a backup that is newer.
     let lacks_place = |chosen: &&DataCopy| {
-        now.usable_backups.is_empty()
+        !options.has_place
+            && now.usable_backups.is_empty()
             && claim.newer_than(chosen).any(|copy| copy.kind == CopyKind::Backup)
     };
     match chosen {
@@ -500,6 +503,8 @@ mod tests {
         assert_eq!(sources, [Source::Excluded, Source::Unused]);
         let plan = run(&now, &Options { allow_empty: true, ..Options::default() }).expect("a plan");
         assert_eq!(plan.skipped, [ObjectKey::new("shop", "db")]);
+        let plan = run(&now, &Options { has_place: true, ..Options::default() }).expect("a plan");
+        assert_eq!(plan.skipped, [ObjectKey::new("shop", "gone")]);
     }
 
     #[test]
