@@ -254,7 +254,8 @@ impl Saver {
             list(&directory)
         })
         .await?;
-        let (cluster_id, revision) = (self.cluster_id(), self.store.revision());
+        let cluster_id = self.cluster_id();
+        let revision = self.store.revision();
         names.retain(|name| {
             name.node == Name::node(&self.settings.node)
                 && name.cluster_id == Some(cluster_id)
@@ -389,7 +390,8 @@ impl Saver {
         bucket: Option<Target>,
         error: Option<&str>,
     ) -> Result<(), Status> {
-        let (node, cluster_id) = (&self.settings.node, Some(self.cluster_id()));
+        let node = &self.settings.node;
+        let cluster_id = Some(self.cluster_id());
         let directory = self.directory();
         let entry = |target: &Target, name: &Name| Entry {
             time: name.time_text(),
