@@ -5,7 +5,7 @@
 //! made for. It is written before the first container starts, and stays as long as the folder does. It is
 //! beside the kubelet's own files, since volumes may have a disk of their own. All of this blocks.
 //!
-//! `<root>/folder-volumes/HASH` has the volume's spec too. It shows whose data is in a directory for which
+//! `<root>/volume-specs/HASH` has the volume's spec too. It shows whose data is in a directory for which
 //! the API no longer has a volume, as after the restore of a snapshot.
 
 use std::fs::{self, File};
@@ -37,7 +37,7 @@ fn name_file(config: &Config, location: Option<Location<'_>>, dir: &Path) -> Pat
 
 fn spec_file(config: &Config, location: Option<Location<'_>>) -> PathBuf {
     let hash = fnv::hash64(location.map(|location| location.handle()).unwrap_or_default());
-    config.root_dir.join("folder-volumes").join(format!("{hash:016x}"))
+    config.root_dir.join("volume-specs").join(format!("{hash:016x}"))
 }
 
 /// The volume that a directory was created for. It has only a name if an earlier release wrote the record.
