@@ -53,6 +53,8 @@ const MAX_STREAMS: u32 = 1000;
 const MAX_NODE_STREAMS: u32 = 8192;
 /// For each stream. It is the memory that a list takes while the client is not reading it.
 const MAX_SEND_BUFFER_BYTES: usize = 128 << 10;
+/// The largest HTTP/2 frame that a client may send. Each frame of an upload is forwarded on its own.
+const FRAME_BYTES: u32 = 128 << 10;
 /// How long running requests may take once the server stops.
 const DRAIN: Duration = Duration::from_secs(5);
 /// The same, on a connection whose client is believed no more.
@@ -224,6 +226,7 @@ impl Server {
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(4 << 20)
+            .max_frame_size(FRAME_BYTES)
             .max_send_buf_size(MAX_SEND_BUFFER_BYTES);
         let faces = self.faces;
         let (revoked, checked) = (faces.core.revoked().clone(), shown.clone());

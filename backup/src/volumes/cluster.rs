@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use futures_util::StreamExt;
 use serde::Deserialize;
 use serde_json::Value;
 use skiff_archive::Sink;
@@ -20,12 +19,12 @@ use skiff_proto::model::Pod;
 use skiff_proto::node::volumes::{Features, HoldReply, ReflinkReply, Request, Verb, api_path};
 use skiff_proto::{Resource, Status, resource};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::BackupError;
 use super::plan::Volume;
+use super::upload::Upload;
 
 const DEFAULT_API_PORT: u16 = 6443;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -33,8 +32,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3600);
 const FEATURES_TIMEOUT: Duration = Duration::from_secs(30);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-const CHUNK_BYTES: usize = 256 << 10;
-const QUEUED_CHUNKS: usize = 8;
 const MAX_HOLD_WARNINGS: usize = 8;
 const MAX_LINE_BYTES: usize = 64 << 10;
 
@@ -43,7 +40,7 @@ pub struct Cluster {
     pub(super) rest: Rest,
     /// The address and the credentials, if they are those of this host's server.
     pub(super) server: Option<Server>,
-    runtime: Handle,
+    pub(super) runtime: Handle,
     interrupt: CancellationToken,
     /// See [`Self::for_at_most`].
     _timer: Option<AbortOnDropHandle<()>>,
@@ -296,14 +293,9 @@ impl Cluster {
         (node, volume): (&str, &str),
         produce: impl FnOnce(&mut dyn Sink) -> Result<(), skiff_archive::Error>,
     ) -> Result<Vec<String>, BackupError> {
-        let (mut input, mut output) = io::pipe()?;
-        let (encoded, response) = std::thread::scope(|scope| {
-            let upload =
-                scope.spawn(move || self.send(node, Request::Write { volume }, &mut input));
-            let encoded = skiff_archive::encode(&mut output, produce);
-            drop(output);
-            (encoded, upload.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        });
+        let mut upload = Upload::start(self, node, Request::Write { volume });
+        let encoded = skiff_archive::encode(&mut upload, produce);
+        let response = upload.finish();
         match encoded {
             // The node has stopped reading, and its response says why.
             Ok(()) | Err(skiff_archive::Error::Output(_)) => {
@@ -320,29 +312,9 @@ impl Cluster {
         request: Request<'_>,
         archive: &mut dyn Read,
     ) -> Result<String, BackupError> {
-        Ok(printable(&self.send(node, request, archive)?))
-    }
-
-    fn send(
-        &self,
-        node: &str,
-        request: Request<'_>,
-        archive: &mut dyn Read,
-    ) -> Result<String, BackupError> {
-        let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS);
-        let body = futures_util::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed();
-        let (rest, path) = (self.rest.clone(), api_path(node, &request));
-        let upload = self.runtime.spawn(async move { rest.upload_stream(&path, None, body).await });
-        while !upload.is_finished() {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-            archive.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
-            if chunk.is_empty() || self.wait(sender.send(Ok(chunk.into())))?.is_err() {
-                break;
-            }
-        }
-        drop(sender);
-        let response = self.finish(upload).map_err(io::Error::other)?.map_err(on_node(node))?;
-        Ok(String::from_utf8_lossy(&response).into_owned())
+        let mut upload = Upload::start(self, node, request);
+        upload.copy_from(archive)?;
+        Ok(printable(&upload.finish()?))
     }
 
     pub(super) fn hold(&self, pod: &Pod, backup_id: &str) -> Result<Hold, BackupError> {
@@ -362,7 +334,7 @@ impl Cluster {
     }
 }
 
-fn on_node(node: &str) -> impl Fn(Status) -> BackupError {
+pub(super) fn on_node(node: &str) -> impl Fn(Status) -> BackupError {
     move |status| BackupError::Node(node.to_owned(), printable(&status.to_string()))
 }
 

@@ -31,6 +31,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 pub mod trash;
+mod upload;
 mod verify;
 
 use std::io;

@@ -1,6 +1,7 @@
 //! The outer layer of an archive: compressed blocks with a running checksum.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::ops::Range;
 
 use crc32fast::Hasher;
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
@@ -9,6 +10,8 @@ use crate::error::Error;
 
 const MAGIC: &[u8; 8] = b"SKIFFVO1";
 const BLOCK_BYTES: usize = 256 << 10;
+/// Data of at least this size gets its own blocks, which saves copying it.
+const OWN_BLOCK_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
 const PLAIN: u8 = 0;
@@ -27,6 +30,14 @@ impl<'a> Sink<'a> {
         Ok(Self { output, checksum: Hasher::new() })
     }
 
+    /// Writes a block, compressed in `buffer` if that makes it smaller.
+    fn compress(&mut self, block: &[u8], buffer: &mut [u8]) -> Result<(), Error> {
+        match compress_into(block, buffer) {
+            Ok(length) if length < block.len() => self.write(COMPRESSED, &buffer[..length]),
+            _ => self.write(PLAIN, block),
+        }
+    }
+
     fn write(&mut self, kind: u8, payload: &[u8]) -> Result<(), Error> {
         self.checksum.update(&[kind]);
         self.checksum.update(payload);
@@ -41,21 +52,27 @@ impl<'a> Sink<'a> {
 struct Source<'a> {
     input: &'a mut dyn Read,
     checksum: Hasher,
-    payload: Vec<u8>,
+    /// It starts with the payload of the current block. It never shrinks, so it is cleared only once.
+    buffer: Vec<u8>,
+    payload_bytes: usize,
 }
 
 impl<'a> Source<'a> {
     fn new(input: &'a mut dyn Read) -> Result<Self, Error> {
         match read_array::<8>(input)? {
             magic if magic == *MAGIC => {
-                Ok(Self { input, checksum: Hasher::new(), payload: Vec::new() })
+                Ok(Self { input, checksum: Hasher::new(), buffer: Vec::new(), payload_bytes: 0 })
             }
             magic if magic[..7] == MAGIC[..7] && magic[7] > MAGIC[7] => Err(Error::Newer),
             _ => Err(Error::Corrupt("it is not a volume archive")),
         }
     }
 
-    /// Reads a block into `payload`, and returns its type.
+    fn payload(&self) -> &[u8] {
+        &self.buffer[..self.payload_bytes]
+    }
+
+    /// Reads a block, and returns its type.
     fn next(&mut self) -> Result<u8, Error> {
         let [kind] = read_array(self.input)?;
         let checksum = u32::from_le_bytes(read_array(self.input)?);
@@ -63,10 +80,11 @@ impl<'a> Source<'a> {
         if length > BLOCK_BYTES {
             return Err(Error::Corrupt("a block is too large"));
         }
-        self.payload.resize(length, 0);
-        self.input.read_exact(&mut self.payload).map_err(read_error)?;
+        self.buffer.resize(length.max(self.buffer.len()), 0);
+        self.payload_bytes = length;
+        self.input.read_exact(&mut self.buffer[..length]).map_err(read_error)?;
         self.checksum.update(&[kind]);
-        self.checksum.update(&self.payload);
+        self.checksum.update(&self.buffer[..length]);
         match kind {
             _ if checksum != self.checksum.clone().finalize() => {
                 Err(Error::Corrupt("a checksum does not match"))
@@ -77,7 +95,7 @@ impl<'a> Source<'a> {
                 _ => Err(Error::Corrupt("data follows its end")),
             },
             FAILED => {
-                let message = String::from_utf8_lossy(&self.payload);
+                let message = String::from_utf8_lossy(self.payload());
                 Err(Error::Writer(message.replace(char::is_control, " ")))
             }
             _ => Err(Error::Corrupt("a block has an unknown type")),
@@ -114,9 +132,14 @@ impl<'a> Writer<'a> {
     }
 
     pub fn bytes(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+        if bytes.len() >= OWN_BLOCK_BYTES {
+            self.write_pending()?;
+            let mut blocks = bytes.chunks(BLOCK_BYTES);
+            return blocks.try_for_each(|block| self.sink.compress(block, &mut self.compressed));
+        }
         while let Some((first, rest)) = bytes.split_at_checked(BLOCK_BYTES - self.pending.len()) {
             self.pending.extend_from_slice(first);
-            self.write_block()?;
+            self.write_pending()?;
             bytes = rest;
         }
         self.pending.extend_from_slice(bytes);
@@ -136,21 +159,16 @@ impl<'a> Writer<'a> {
         self.bytes(bytes)
     }
 
-    fn write_block(&mut self) -> Result<(), Error> {
-        match compress_into(&self.pending, &mut self.compressed) {
-            Ok(length) if length < self.pending.len() => {
-                self.sink.write(COMPRESSED, &self.compressed[..length])?;
-            }
-            _ => self.sink.write(PLAIN, &self.pending)?,
+    fn write_pending(&mut self) -> Result<(), Error> {
+        if !self.pending.is_empty() {
+            self.sink.compress(&self.pending, &mut self.compressed)?;
+            self.pending.clear();
         }
-        self.pending.clear();
         Ok(())
     }
 
     pub fn finish(mut self) -> Result<(), Error> {
-        if !self.pending.is_empty() {
-            self.write_block()?;
-        }
+        self.write_pending()?;
         self.sink.write(END, &[])?;
         self.sink.output.flush().map_err(Error::Output)
     }
@@ -166,42 +184,54 @@ impl<'a> Writer<'a> {
 
 pub struct Reader<'a> {
     source: Source<'a>,
-    block: Vec<u8>,
-    position: usize,
+    decompressed: Vec<u8>,
+    /// If false, the current block is the payload of `source`.
+    is_compressed: bool,
+    /// The part of the current block that has not been read.
+    unread: Range<usize>,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(input: &'a mut dyn Read) -> Result<Self, Error> {
-        Ok(Self { source: Source::new(input)?, block: Vec::new(), position: 0 })
+        let source = Source::new(input)?;
+        Ok(Self { source, decompressed: Vec::new(), is_compressed: false, unread: 0..0 })
     }
 
     /// Returns false at the end of the archive.
     fn has_more(&mut self) -> Result<bool, Error> {
-        while self.position == self.block.len() {
-            match self.source.next()? {
+        while self.unread.is_empty() {
+            let kind = self.source.next()?;
+            self.is_compressed = kind == COMPRESSED;
+            let length = match kind {
                 END => return Ok(false),
-                PLAIN => std::mem::swap(&mut self.block, &mut self.source.payload),
+                PLAIN => self.source.payload().len(),
                 _ => {
-                    self.block.resize(BLOCK_BYTES, 0);
-                    let length = decompress_into(&self.source.payload, &mut self.block);
-                    let invalid = |_| Error::Corrupt("a block cannot be decompressed");
-                    self.block.truncate(length.map_err(invalid)?);
+                    self.decompressed.resize(BLOCK_BYTES, 0);
+                    decompress_into(self.source.payload(), &mut self.decompressed)
+                        .map_err(|_| Error::Corrupt("a block cannot be decompressed"))?
                 }
-            }
-            self.position = 0;
+            };
+            self.unread = 0..length;
         }
         Ok(true)
     }
 
+    /// The next bytes, without a copy: at least one, and at most `max_bytes`.
+    pub fn piece(&mut self, max_bytes: usize) -> Result<&[u8], Error> {
+        if !self.has_more()? {
+            return Err(Error::Corrupt("its last entry is incomplete"));
+        }
+        let start = self.unread.start;
+        self.unread.start += max_bytes.min(self.unread.len());
+        let block = if self.is_compressed { &self.decompressed } else { self.source.payload() };
+        Ok(&block[start..self.unread.start])
+    }
+
     fn fill(&mut self, mut buffer: &mut [u8]) -> Result<(), Error> {
         while !buffer.is_empty() {
-            if !self.has_more()? {
-                return Err(Error::Corrupt("its last entry is incomplete"));
-            }
-            let count = buffer.len().min(self.block.len() - self.position);
-            buffer[..count].copy_from_slice(&self.block[self.position..][..count]);
-            self.position += count;
-            buffer = &mut buffer[count..];
+            let piece = self.piece(buffer.len())?;
+            buffer[..piece.len()].copy_from_slice(piece);
+            buffer = &mut buffer[piece.len()..];
         }
         Ok(())
     }
@@ -220,12 +250,17 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    pub fn string(&mut self, max_bytes: usize) -> Result<Vec<u8>, Error> {
+    /// The length of the string that follows.
+    pub fn length(&mut self, max_bytes: usize) -> Result<usize, Error> {
         let length = self.u32()? as usize;
         if length > max_bytes {
             return Err(Error::Corrupt("a field is too long"));
         }
-        let mut bytes = vec![0; length];
+        Ok(length)
+    }
+
+    pub fn string(&mut self, max_bytes: usize) -> Result<Vec<u8>, Error> {
+        let mut bytes = vec![0; self.length(max_bytes)?];
         self.fill(&mut bytes)?;
         Ok(bytes)
     }

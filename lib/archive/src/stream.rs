@@ -172,15 +172,20 @@ impl Decoder<'_, '_> {
     fn extents(&mut self) -> Result<u64, Error> {
         let mut end = 0;
         loop {
-            let (offset, data) = (self.reader.u64()?, self.reader.string(MAX_EXTENT_BYTES)?);
+            let mut offset = self.reader.u64()?;
+            let length = self.reader.length(MAX_EXTENT_BYTES)?;
             if offset < end || i64::try_from(offset).is_err() {
                 return Err(Error::Corrupt("the extents of a file are out of order"));
             }
-            if data.is_empty() {
+            if length == 0 {
                 return Ok(offset);
             }
-            self.sink.data(offset, &data)?;
-            end = offset + data.len() as u64;
+            end = offset + length as u64;
+            while offset < end {
+                let piece = self.reader.piece((end - offset) as usize)?;
+                self.sink.data(offset, piece)?;
+                offset += piece.len() as u64;
+            }
         }
     }
 

@@ -131,13 +131,20 @@ impl Key {
     }
 
     pub fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, rest) = sealed.split_first_chunk()?;
-        let (ciphertext, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
+        self.open_in_place(&mut sealed.to_vec()).map(<[u8]>::to_vec)
+    }
+
+    /// Like [`Self::open`], without a copy. The plaintext is a part of `sealed`.
+    pub fn open_in_place<'a>(&self, sealed: &'a mut [u8]) -> Option<&'a [u8]> {
+        let (nonce, rest) = sealed.split_first_chunk_mut()?;
+        let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>()?;
         // A comparison of integers takes the same time wherever they differ.
-        let [expected, found] = [self.tag(nonce, ciphertext), *tag].map(u128::from_le_bytes);
-        let mut plaintext = (expected == found).then(|| ciphertext.to_vec())?;
-        self.apply_cipher(nonce, &mut plaintext);
-        Some(plaintext)
+        let [expected, found] = [self.tag(nonce, text), *tag].map(u128::from_le_bytes);
+        if expected != found {
+            return None;
+        }
+        self.apply_cipher(nonce, text);
+        Some(text)
     }
 
     pub fn seal_json(&self, value: &impl Serialize) -> io::Result<Vec<u8>> {

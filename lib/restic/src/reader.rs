@@ -73,11 +73,11 @@ impl Reader {
             self.blocks.push_back(((pack, offset), block));
             self.blocks.drain(..self.blocks.len().saturating_sub(CACHED_BLOCKS));
         }
-        let bytes =
-            self.repository.key.open(&sealed).and_then(|bytes| match blob.uncompressed_length {
-                0 => Some(bytes),
-                length => zstd::bulk::decompress(&bytes, length as usize).ok(),
-            });
+        let opened = self.repository.key.open_in_place(&mut sealed);
+        let bytes = opened.and_then(|bytes| match blob.uncompressed_length {
+            0 => Some(bytes.to_vec()),
+            length => zstd::bulk::decompress(bytes, length as usize).ok(),
+        });
         let bytes = bytes.filter(|bytes| Id::of(bytes) == blob.id);
         // The mark keeps later backups from relying on this copy. A reader may lack the right to write it.
         let (storage, mark) = (&self.repository.storage, || {
