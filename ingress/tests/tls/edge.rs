@@ -84,7 +84,7 @@ impl Edge {
             ..Config::default()
         };
         change(&mut config);
-        let (handover, problem) = (config.handover.clone(), config.problem.subscribe());
+        let (handover, problem) = (config.handover.clone(), config.gateway_problem.subscribe());
         let health = config.health.unwrap_or(health);
         let shutdown = CancellationToken::new();
         let server = Server::bind(&config).expect("free ports");

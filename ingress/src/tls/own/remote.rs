@@ -49,7 +49,8 @@ struct Host {
     /// True if the latest completed request failed.
     failed: bool,
     backoff: Backoff,
-    retry_at: Instant,
+    /// `None` before the first request.
+    retry_at: Option<Instant>,
 }
 
 struct Certificate {
@@ -63,8 +64,7 @@ struct Certificate {
 
 impl Host {
     fn new() -> Self {
-        let retry_at = Instant::now();
-        Self { certificate: None, request: None, failed: false, backoff: RETRY, retry_at }
+        Self { certificate: None, request: None, failed: false, backoff: RETRY, retry_at: None }
     }
 
     fn unexpired(&self) -> Option<&Certificate> {
@@ -120,9 +120,10 @@ impl Remote {
         let state = hosts.entry(host.to_owned()).or_insert_with(Host::new);
         let usable = state.unexpired().filter(|certificate| certificate.ca_pem == ca_pem);
         let is_fresh = usable.map(|certificate| certificate.fresh.contains(&SystemTime::now()));
-        if is_fresh != Some(true) && state.retry_at <= now {
+        if is_fresh != Some(true) && state.retry_at.is_none_or(|at| at <= now) {
             let (running, done) = watch::channel(());
-            (state.request, state.retry_at) = (Some((now, done)), now + REQUEST_TIMEOUT);
+            state.request = Some((now, done));
+            state.retry_at = Some(now + REQUEST_TIMEOUT);
             let (this, host) = (self.clone(), host.to_owned());
             self.runtime.spawn(async move {
                 let result = timeout(REQUEST_TIMEOUT, this.request(&host, ca_pem)).await;
@@ -162,7 +163,7 @@ impl Remote {
                 tracing::warn!(host, "cannot get a certificate from the cluster CA: {error}");
             }
         }
-        state.retry_at = Instant::now() + state.backoff.next();
+        state.retry_at = Some(Instant::now() + state.backoff.next());
     }
 }
 
@@ -240,6 +241,14 @@ mod tests {
             sleep(Duration::from_millis(1)).await;
             assert_eq!(self.server.lock().1, requests);
         }
+    }
+
+    /// On a real clock, where two readings of the time differ.
+    #[tokio::test]
+    async fn the_first_handshake_requests_a_certificate() {
+        let agent = Fixture::new(Server::Signs);
+        agent.remote.prepare(HOST).await;
+        assert!(agent.remote.hosts.lock()[HOST].request.is_some());
     }
 
     #[tokio::test(start_paused = true)]
