@@ -2,13 +2,14 @@
 //! what to do; all else is told once and tried again, since servers and agents may start in any order.
 
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use skiff_apiserver::join::{client_proof, is_server_proof};
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::channel;
+use skiff_host::source_address;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::Identity;
 use skiff_kit::pki::signing::{key_hash, with_key_hash};
@@ -253,10 +254,7 @@ pub fn towards(servers: &[String]) -> Option<IpAddr> {
     let servers = servers.iter().filter_map(|url| place(url));
     let mut found = servers.filter_map(|place| place.to_socket_addrs().ok()?.next());
     found.find_map(|server| {
-        let any: IpAddr = if server.is_ipv4() { [0u8; 4].into() } else { [0u8; 16].into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(server).ok()?;
-        let source = socket.local_addr().ok()?.ip();
+        let source = source_address::towards(server).ok()?;
         // This host may hold the virtual IP that the URL names, which is never its own address.
         Some(if source == server.ip() {
             own_address_near(source).unwrap_or(source)

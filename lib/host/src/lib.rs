@@ -14,6 +14,7 @@
 //! | `rootless` | Find out which IDs and cgroup controllers a user namespace lacks |
 //! | `program` | Run a program with a timeout |
 //! | `netns` | Run work in another network namespace |
+//! | `source_address` | Find the host's stable address on a route |
 //! | `rtnetlink` | Read and change links, addresses and routes (feature `netlink`) |
 //! | `netfilter`, `nftables` | Read and change nftables without the `nft` program (feature `netlink`) |
 //! | `netlink` | Exchange raw messages of other netlink protocols (feature `netlink`) |
@@ -45,5 +46,7 @@ pub mod reclaimable;
 pub mod rootless;
 #[cfg(all(target_os = "linux", feature = "netlink"))]
 pub mod rtnetlink;
+#[cfg(target_os = "linux")]
+pub mod source_address;
 #[cfg(target_os = "linux")]
 pub mod tree;

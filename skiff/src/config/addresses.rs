@@ -1,11 +1,12 @@
 //! Which addresses a cluster and its node have, of one family or of both.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use anyhow::ensure;
 use skiff_apiserver::core::service_prefixes;
 use skiff_controllers::longest_share;
+use skiff_host::source_address;
 use skiff_kit::address::is_special;
 use skiff_kit::cidr::{Cidr, Ranges};
 use skiff_proxy::announcer::virtual_ip;
@@ -141,10 +142,10 @@ fn node_ips(args: &MachineArgs, faults: &mut Faults) -> (Vec<IpAddr>, Option<Cho
     }
     let ranges = joined(&args.node_ip_cidr).and_then(|text| faults.read("node-ip-cidr", &text));
     let Some(ranges) = ranges else { return (Vec::new(), None) };
-    let own = of_machine();
-    let found = within(&own, &ranges);
+    let found = within(&stable(), &ranges);
     if found.is_empty() {
-        let why = format!("contains no address of this host; its addresses are {}", list(&own));
+        let own = list(&stable());
+        let why = format!("contains no address of this host; its addresses are {own}");
         faults.add("node-ip-cidr", ranges, &why);
     }
     (found, Some(Choice::In(ranges)))
@@ -175,7 +176,7 @@ impl Addresses {
     pub fn detect_node_ips(&self, towards: Option<IpAddr>) -> Vec<IpAddr> {
         let selected = match &self.choice {
             Choice::Given => return self.node_ips(),
-            Choice::In(ranges) => match within(&of_machine(), ranges) {
+            Choice::In(ranges) => match within(&stable(), ranges) {
                 none if none.is_empty() => return none,
                 found => found,
             },
@@ -205,6 +206,14 @@ fn list(addresses: &[IpAddr]) -> String {
 fn within(own: &[IpAddr], ranges: &Ranges) -> Vec<IpAddr> {
     let first = |range: Cidr| own.iter().copied().find(|ip| range.contains(*ip));
     ranges.iter().filter_map(first).collect()
+}
+
+/// Like [`of_machine`], without temporary IPv6 addresses.
+fn stable() -> Vec<IpAddr> {
+    let mut own = of_machine();
+    let temporary = source_address::temporary();
+    own.retain(|address| !temporary.contains(address));
+    own
 }
 
 /// By which others may reach it.
@@ -288,9 +297,7 @@ fn of_default_route(is_ipv4: bool) -> Option<IpAddr> {
         true => Ipv4Addr::new(198, 51, 100, 1).into(),
         false => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
     };
-    let socket = UdpSocket::bind((unspecified(!is_ipv4), 0)).ok()?;
-    socket.connect((outside, 9)).ok()?;
-    socket.local_addr().ok().map(|address| address.ip())
+    source_address::towards(SocketAddr::new(outside, 9)).ok()
 }
 
 #[cfg(test)]

@@ -341,3 +341,30 @@ fn two_machines_reach_each_other_by_both() {
         assert_eq!(cluster.skiff(&["logs", "far"]), "serving\n");
     }
 }
+
+#[test]
+fn a_temporary_address_is_not_the_nodes() {
+    let lan = Lan::new(1);
+    lan.add_gateway();
+    let host = Host::on(&lan, 0);
+    let script = "sysctl -qw net.ipv6.conf.eth0.use_tempaddr=2
+        ip addr add fd99::1/64 dev eth0 nodad mngtmpaddr valid_lft 9000 preferred_lft 9000
+        ip route add default via fd99::fe";
+    assert!(host.run("sh", &["-ec", script]).status.success());
+    eventually("a temporary source address", SOON, || {
+        let route = host.run("ip", &["route", "get", "2001:db8::1"]).stdout;
+        let route = String::from_utf8_lossy(&route).into_owned();
+        if route.contains("src fd99::1 ") { Err(route) } else { Ok(()) }
+    });
+    let mut cluster =
+        Cluster::start_without(host, folder(), &BOTH.map(str::to_owned), &["--node-ip"]);
+    let path = r#"{.status.addresses[?(@.type=="InternalIP")].address}"#;
+    let stable = format!("{} fd99::1", lan.address(0));
+    assert_eq!(field(&cluster, &["node", "node-1"], path), stable);
+    cluster.stop_server();
+    cluster.extra.push("--node-ip-cidr=198.19.77.0/24,fd99::/64".into());
+    cluster.start_server();
+    cluster.wait_ready();
+    assert!(cluster.log().contains("--node-ip-cidr"));
+    assert_eq!(field(&cluster, &["node", "node-1"], path), stable);
+}
