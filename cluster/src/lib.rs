@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod claims;
 pub mod datastore;
 pub mod directories;
+pub mod disabled;
 pub mod encryption;
 pub mod epoch;
 pub mod expired;

@@ -75,6 +75,7 @@ pub fn add_control_plane(
     let leading = told.leading.subscribe();
     let recorder =
         membership::conditions(settings.clone(), config.lacks.clone(), leading, conditions.clone());
+    let disabled = membership::disabled(settings.clone(), told.leading.subscribe());
     let leadership =
         Leadership { leading: told.leading.subscribe(), terms: told.terms.subscribe() };
     let (servers, several) = (told.servers.subscribe(), told.several.subscribe());
@@ -136,6 +137,7 @@ pub fn add_control_plane(
     }
     let record = membership::record(settings.clone(), trust, startup, tokens, tokens_stored);
     graph.add("record", both(), record);
+    graph.add("disabled-components", both(), disabled);
     let holder = virtual_ip::component(
         common.clone(),
         config.virtual_ip,

@@ -1,11 +1,13 @@
 //! The components that keep a server in its cluster, most of them from the `cluster` crate.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use skiff_apiserver::storage::encryption::Keyring;
 use skiff_cluster::ca_rotation::{self, Follower};
+use skiff_cluster::disabled;
 use skiff_cluster::encryption::controller;
 use skiff_cluster::encryption::files::KeyDirectory;
 use skiff_cluster::members::removal;
@@ -115,6 +117,32 @@ pub fn record(
         startup.complete(&settings, store.as_ref().map(|store| store.identity()));
         part.ready()();
         part.shutdown.cancelled().await;
+        Ok(())
+    })
+}
+
+/// Removes the objects of disabled components whenever this server becomes the leader.
+pub fn disabled(
+    settings: Arc<ServerSettings>,
+    mut leading: watch::Receiver<bool>,
+) -> Component<(Storage, Access)> {
+    component(|(storage, api): (Storage, Access), part: Context| async move {
+        let names = settings.shared.get("disable").into_iter().flat_map(|list| list.split(','));
+        let names: BTreeSet<String> = names.map(str::to_owned).collect();
+        part.ready()();
+        let terms = async {
+            while leading.wait_for(|leads| *leads).await.is_ok() {
+                let mut cleanup = JoinSet::new();
+                cleanup.spawn(disabled::clean_up(
+                    api.as_admin(),
+                    storage.kv.clone(),
+                    names.clone(),
+                ));
+                let _ = leading.wait_for(|leads| !*leads).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        part.shutdown.run_until_cancelled(terms).await;
         Ok(())
     })
 }

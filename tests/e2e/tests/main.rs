@@ -14,6 +14,7 @@ mod custom_objects;
 mod datastore;
 mod demo;
 mod demo_command;
+mod disabled;
 mod disk;
 mod dns;
 mod drills;

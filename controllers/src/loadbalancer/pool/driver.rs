@@ -36,6 +36,7 @@ pub struct PoolController {
 impl PoolController {
     /// The controller, and what follows its nodes.
     pub fn with_reach(context: &Context) -> [Arc<dyn Controller>; 2] {
+        let config = &context.config;
         let queue = Queue::new();
         let wake = queue.clone();
         let reach = Reach::new(move || wake.add(ALL));
@@ -44,13 +45,15 @@ impl PoolController {
             caches: context.caches.clone(),
             queue,
             publisher: Publisher::new(context),
-            pool: context.config.load_balancer_pool.clone(),
+            pool: if config.load_balancer {
+                config.load_balancer_pool.clone()
+            } else {
+                Pool::default()
+            },
             own_node: context.config.node_name.clone(),
             reach: reach.clone(),
         });
-        if context.config.load_balancer {
-            controller.subscribe();
-        }
+        controller.subscribe();
         [Workers::new("loadbalancer-pool", &controller, &controller.queue), reach]
     }
 
