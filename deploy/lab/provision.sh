@@ -6,6 +6,7 @@
 #   LAB_NOW                   the host's clock, in seconds since 1970
 #   LAB_FLAGS                 additional skiff flags; if it is not set, the machine keeps the ones that it has
 #   LAB_DEMO                  on the machine that deploys the demo: the number of nodes to wait for
+#   LAB_POOL                  set if the servers have a load balancer pool, from which the demo's Ingress gets its address
 #   LAB_AUTHORITY             for the first server: the cluster CA, in base64
 #   LAB_KEY, LAB_KUBECONFIG   the machine's own key and the administrator's kubeconfig, in base64
 #   SKIFF_TOKEN, SKIFF_WAIT, and SKIFF_PACKAGE or SKIFF_BINARY, as for install.sh
@@ -147,6 +148,7 @@ wait_for_nodes() {
 
 deploy_demo() {
     timeout 60 skiff get namespace skiff-demo >/dev/null 2>&1 || wait_for_nodes
+    [ -z "${LAB_POOL:-}" ] || skiff apply -f "$deploy/lab/ingress-address.yaml"
     skiff demo --timeout "${SKIFF_WAIT}s" ||
         fail "the demo did not start, see above. Run \`vagrant provision $LAB_NAME\` to try again, or skip it with SKIFF_DEMO=0."
 }

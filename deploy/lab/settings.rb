@@ -45,6 +45,10 @@ module Lab
       @demo == "1"
     end
 
+    def pool?
+      flags("server").to_s.include?("--load-balancer-pool")
+    end
+
     def kvm?
       @accelerator == "kvm"
     end

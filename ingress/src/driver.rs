@@ -24,8 +24,11 @@ use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Queue, Target, WriteOptions, election};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
-use skiff_proto::model::{IngressProblem, IngressReport, gateway};
+use skiff_proto::model::{
+    INGRESS_NAMESPACE, IngressProblem, IngressReport, LoadBalancerIngress, gateway,
+};
 use skiff_proto::{ObjectKey, Resource, resource};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::config::Config;
@@ -36,6 +39,7 @@ use crate::dataplane::server::{GatewaySockets, Server};
 use crate::model::metrics::Metrics;
 use crate::model::route::listener::Socket;
 use crate::model::routes::Routes;
+use crate::model::target::Services;
 use crate::sources::Router;
 use crate::sources::gateway::NodePorts;
 use crate::sources::ingress::{CLASS_NAME, CONTROLLER, DEFAULT_CLASS_ANNOTATION};
@@ -157,7 +161,10 @@ pub fn run_on(
             addresses: config.node_addresses.clone(),
         };
         let leader_api = config.leader_api.take().map_or_else(|| api.clone(), |leader| leader.0);
+        let addresses = status::Addresses::new(&config.node_addresses);
         let mut follower = Follower {
+            published: watch::Sender::new(addresses.current()),
+            addresses,
             router,
             sockets: server.gateway_sockets(),
             unbound: BTreeSet::new(),
@@ -211,7 +218,7 @@ pub fn run_on(
             }
         });
         let (ingresses, addresses) =
-            (follower.objects.ingresses.clone(), follower.config.node_addresses.clone());
+            (follower.objects.ingresses.clone(), follower.published.subscribe());
         let (news, leading) = (follower.objects.news.clone(), follower.config.leading.clone());
         // Routes must not wait for an API that refuses to take what is written.
         let writing =
@@ -260,6 +267,9 @@ struct Follower {
     metrics: Arc<Metrics>,
     /// Ingresses that do not say yet where they are reached.
     statuses: Arc<Queue<ObjectKey>>,
+    addresses: status::Addresses,
+    /// The current value of `addresses`.
+    published: watch::Sender<Vec<LoadBalancerIngress>>,
     gateway_statuses: Arc<StatusWriter>,
     sockets: GatewaySockets,
     /// The sockets of Gateways that could not be opened.
@@ -337,6 +347,13 @@ impl Follower {
         for service in &changed.services {
             router.set_service(service, objects);
         }
+        for key in changed.services.iter().filter(|key| key.namespace == INGRESS_NAMESPACE) {
+            if self.addresses.set_service(key, objects.service(key).as_ref()) {
+                self.published.send_replace(self.addresses.current());
+                let all = objects.ingresses.list();
+                changed.ingresses.extend(all.iter().map(|entry| entry.object.key()));
+            }
+        }
         for secret in &changed.secrets {
             changed.ingresses.extend(self.keyring.naming(secret));
         }
@@ -377,8 +394,8 @@ impl Follower {
             let certificate =
                 |name: &ObjectKey| Some(objects.secrets.get(name)?.certificate.clone());
             self.keyring.set_ingress(key, served.as_ref(), certificate, now);
-            let addresses = &self.config.node_addresses;
-            if served.is_some_and(|ingress| status::missing(&ingress, addresses).is_some()) {
+            if served.is_some_and(|ingress| status::is_outdated(&ingress, &self.published.borrow()))
+            {
                 self.statuses.add(key.clone());
             }
         }
@@ -418,7 +435,7 @@ impl Follower {
             tracing::warn!(%error, "cannot listen on {socket} for a Gateway, retrying");
         }
         self.unbound = failures.keys().copied().collect();
-        self.config.set_problem(failures.first_key_value().map(|(socket, error)| {
+        self.config.set_gateway_problem(failures.first_key_value().map(|(socket, error)| {
             format!(
                 "ingress cannot listen on {socket} for a Gateway: {error}; stop the program that \
                  uses the port, or change the Gateway's listener"

@@ -7,7 +7,7 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::{EndpointPort, Service, ServicePort};
 use skiff_proto::{IntOrString, ObjectReference};
 
-use super::builtin_dns;
+use super::{builtin_dns, builtin_ingress};
 use crate::caches::pod::{Pod, PodView, protocol};
 use crate::caches::{Caches, term};
 
@@ -25,10 +25,19 @@ pub fn selects_pods(dns: &[SocketAddr], service: &Entry<Service>) -> bool {
         || builtin_dns::is_own_service(dns, service)
 }
 
-/// The pods that a Service selects. If there are none, the built-in DNS server may take their place.
-pub fn pods_of(caches: &Caches, dns: &[SocketAddr], service: &Entry<Service>) -> Vec<Pod> {
-    let pods = selected(caches, service);
-    if pods.is_empty() { Vec::from_iter(builtin_dns::pod(dns, service)) } else { pods }
+/// The pods that a Service selects. If there are none, the built-in DNS server or the ingresses may take their place.
+pub fn pods_of(
+    caches: &Caches,
+    dns: &[SocketAddr],
+    ingress: builtin_ingress::Ports,
+    service: &Entry<Service>,
+) -> Vec<Pod> {
+    let mut pods = selected(caches, service);
+    if pods.is_empty() {
+        pods.extend(builtin_dns::pod(dns, service));
+        pods.extend(builtin_ingress::pods(ingress, service, || caches.nodes.list()));
+    }
+    pods
 }
 
 /// The pods a Service selects, found through its rarest label.
@@ -96,9 +105,14 @@ pub fn port_key(port: &EndpointPort) -> (&str, &str, u16) {
 
 fn target_port(port: &ServicePort, pod: &Pod) -> Option<u16> {
     let protocol = protocol(&port.protocol);
-    let numbered = |number: u16| match builtin_dns::is_stand_in(pod) {
-        true => builtin_dns::port(pod, protocol, number),
-        false => Some(number),
+    let numbered = |number: u16| {
+        if builtin_dns::is_stand_in(pod) {
+            builtin_dns::port(pod, protocol, number)
+        } else if builtin_ingress::is_stand_in(pod) {
+            builtin_ingress::port(pod, protocol, number)
+        } else {
+            Some(number)
+        }
     };
     match &port.target_port {
         None | Some(IntOrString::Int(0)) => numbered(port.port),
@@ -118,6 +132,9 @@ pub fn hostname(service: &Entry<Service>, pod: &Pod) -> Option<String> {
 }
 
 pub fn reference(pod: &Pod) -> Option<ObjectReference> {
+    if builtin_ingress::is_stand_in(pod) {
+        return Some(builtin_ingress::reference(pod));
+    }
     (!builtin_dns::is_stand_in(pod)).then(|| ObjectReference {
         kind: "Pod".into(),
         namespace: pod.object.namespace().into(),

@@ -1,6 +1,7 @@
 //! Shared by the controllers that write Endpoints and EndpointSlices.
 
 pub mod builtin_dns;
+pub mod builtin_ingress;
 pub mod members;
 mod queue;
 pub mod slice;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use skiff_client::Queue;
 use skiff_client::cache::Change;
 use skiff_proto::ObjectKey;
-use skiff_proto::model::Service;
+use skiff_proto::model::{Node, Service};
 
-use super::members;
-use crate::caches::{Caches, PodView, Store, selectors};
+use super::{builtin_ingress, members};
+use crate::caches::{PodView, Store, selectors};
+use crate::context::Context;
 use crate::pace::Pace;
 use crate::timers::Timers;
 
@@ -22,19 +23,37 @@ pub struct ServiceQueue {
     pub queue: Arc<Queue<ObjectKey>>,
     pub timers: Arc<Timers<ObjectKey>>,
     services: Arc<Store<Service>>,
+    pub ingress_ports: builtin_ingress::Ports,
     pace: Pace,
     together: Pace,
 }
 
 impl ServiceQueue {
     /// `pace` limits the writes for each Service, and `together` those for all that have a ready pod.
-    pub fn new(caches: &Caches, pace: Pace, together: Pace) -> Arc<Self> {
+    pub fn new(context: &Context, pace: Pace, together: Pace) -> Arc<Self> {
+        let caches = &context.caches;
+        let ingress_ports = [context.config.ingress_http_port, context.config.ingress_https_port];
         let queue = Queue::by_namespace();
         caches.services.enqueue(&queue);
         let (timers, services) = (Timers::new(&queue), caches.services.clone());
-        let this = Arc::new(Self { queue, timers, services, pace, together });
+        let this = Arc::new(Self { queue, timers, services, ingress_ports, pace, together });
         caches.pods.notify(&this, Self::pod_changed);
+        caches.nodes.notify(&this, Self::node_changed);
         this
+    }
+
+    /// Wakes the Services that select the node's ingress.
+    fn node_changed(&self, change: &Change<'_, Node>) {
+        let view = |node| builtin_ingress::view(self.ingress_ports, node);
+        if change.old.and_then(view) == change.new.and_then(view) {
+            return;
+        }
+        let nodes = change.old.into_iter().chain(change.new);
+        for pod in nodes.filter_map(|node| builtin_ingress::pod(self.ingress_ports, node)) {
+            for service in selectors::selecting(&self.services, &pod.object) {
+                self.queue.add(service.object.key());
+            }
+        }
     }
 
     /// Wakes the Services that select a pod before or after its change: at once when it took traffic,

@@ -36,7 +36,7 @@ impl EndpointsController {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             cluster_dns: context.config.cluster_dns.clone(),
-            services: ServiceQueue::new(&context.caches, Pace::new(EACH, LONGEST), together),
+            services: ServiceQueue::new(context, Pace::new(EACH, LONGEST), together),
             written: Written::default(),
         });
 
@@ -67,7 +67,9 @@ impl Reconcile for EndpointsController {
         let observed = backends::endpoints(&self.writer, &self.caches, key).await?;
         let pods = service
             .as_ref()
-            .map(|s| members::pods_of(&self.caches, &self.cluster_dns, s))
+            .map(|s| {
+                members::pods_of(&self.caches, &self.cluster_dns, self.services.ingress_ports, s)
+            })
             .unwrap_or_default();
         let Some(action) = plan::plan(service.as_ref(), &pods, observed.as_ref()) else {
             return Ok(Activation::default());

@@ -28,7 +28,7 @@ impl EndpointSliceController {
         let controller = Arc::new(Self {
             caches: context.caches.clone(),
             cluster_dns: context.config.cluster_dns.clone(),
-            services: ServiceQueue::new(&context.caches, Pace::new(EACH, LONGEST), together),
+            services: ServiceQueue::new(context, Pace::new(EACH, LONGEST), together),
             slices: SliceWriter::new(context),
         });
 
@@ -69,7 +69,12 @@ impl Reconcile for EndpointSliceController {
         }
         let slices = self.caches.endpoint_slices.by(&term::service(&key.namespace, &key.name));
         let slices = slices.iter().filter_map(read).collect();
-        let pods = members::pods_of(&self.caches, &self.cluster_dns, &service);
+        let pods = members::pods_of(
+            &self.caches,
+            &self.cluster_dns,
+            self.services.ingress_ports,
+            &service,
+        );
         let node = |name: &str| self.caches.nodes.named(name);
         let (count, serves) = (pods.len(), pods.iter().any(|pod| pod.value.ready));
         let actions = plan::plan(Observed { service: &service, pods, slices, node: &node });

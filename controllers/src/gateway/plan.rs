@@ -306,7 +306,7 @@ pub fn endpoint(node: &Node, family: &str) -> Option<Endpoint> {
     let mut addresses = internal.filter_map(|address| address.address.parse::<IpAddr>().ok());
     // An EndpointSlice cannot have a loopback address.
     let address = addresses.find(|ip| ip.is_ipv4() == (family == "IPv4") && !ip.is_loopback())?;
-    let ready = Some(node.is_ready());
+    let ready = Some(node.has_ready_ingress());
     Some(Endpoint {
         addresses: vec![address.to_string()],
         conditions: EndpointConditions { ready, serving: ready, terminating: Some(false) },

@@ -8,7 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_client::cache::Entry;
 use skiff_proto::ObjectKey;
-use skiff_proto::model::{LoadBalancerIngress, Node, Service, TUNNEL_PORT, WIREGUARD_PORT};
+use skiff_proto::model::{
+    LoadBalancerIngress, Node, Service, TO_BE_DELETED_TAINT, TUNNEL_PORT, WIREGUARD_PORT,
+};
 
 /// The `spec.loadBalancerClass` of this controller, which also serves those that name none.
 const CLASS: &str = "skiff.dev/node";
@@ -128,7 +130,9 @@ pub fn is_local(service: &Entry<Service>) -> bool {
 
 /// Whether a node takes traffic for Services from outside.
 pub fn takes_traffic(node: &Entry<Node>) -> bool {
-    node.value.is_ready() && !node.object.labels().contains_key(EXCLUDED)
+    node.value.is_ready()
+        && !node.object.labels().contains_key(EXCLUDED)
+        && !node.value.spec.taints.iter().any(|taint| taint.key == TO_BE_DELETED_TAINT)
 }
 
 /// A node's addresses of one type: `InternalIP` or `ExternalIP`.

@@ -22,7 +22,7 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// Where `/healthz` and `/metrics` are, in plain HTTP.
     pub health: Option<SocketAddr>,
-    /// Written into the status of the Ingresses served. Empty: nothing is written.
+    /// Written into the status of the Ingresses served, unless a load balancer selects the ingress. Empty: nothing is written.
     pub node_addresses: Vec<IpAddr>,
     /// Of several ingresses with addresses only the leading one writes, or they would correct each other for ever.
     pub leading: watch::Receiver<bool>,
@@ -50,6 +50,8 @@ pub struct Config {
     pub handover: Handover,
     /// The cause and the remedy, while the ingress cannot serve.
     pub problem: watch::Sender<Option<String>>,
+    /// The same, while it cannot open the port of a Gateway.
+    pub gateway_problem: watch::Sender<Option<String>>,
 }
 
 /// An API that rejects writes while this process is not the leader.
@@ -93,6 +95,7 @@ impl Default for Config {
             give_back_memory: || (),
             handover: Handover::default(),
             problem: watch::Sender::default(),
+            gateway_problem: watch::Sender::default(),
         }
     }
 }
@@ -132,6 +135,12 @@ impl Config {
     pub(crate) fn set_problem(&self, problem: Option<String>) {
         if *self.problem.borrow() != problem {
             self.problem.send_replace(problem);
+        }
+    }
+
+    pub(crate) fn set_gateway_problem(&self, problem: Option<String>) {
+        if *self.gateway_problem.borrow() != problem {
+            self.gateway_problem.send_replace(problem);
         }
     }
 

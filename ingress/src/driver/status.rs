@@ -1,23 +1,69 @@
 //! Telling each Ingress served where it can be reached.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Api, Cache, Patch, Queue, Target, WriteOptions};
-use skiff_proto::model::{Ingress, LoadBalancerIngress};
+use skiff_proto::model::{Ingress, LoadBalancerIngress, Service};
 use skiff_proto::{ObjectKey, resource};
 use tokio::sync::watch;
 
 use crate::driver::objects::News;
 
-/// What an Ingress should say and does not yet. Without addresses nothing is written: somebody
-/// else may know them.
-pub fn missing(ingress: &Ingress, addresses: &[IpAddr]) -> Option<Vec<LoadBalancerIngress>> {
-    let address = |ip: &IpAddr| LoadBalancerIngress { ip: ip.to_string(), ..Default::default() };
-    let wanted: Vec<LoadBalancerIngress> = addresses.iter().map(address).collect();
-    (!wanted.is_empty() && ingress.status.load_balancer.ingress != wanted).then_some(wanted)
+/// The addresses for the status of Ingresses.
+pub struct Addresses {
+    /// If there are none, another ingress writes the statuses.
+    node: Vec<LoadBalancerIngress>,
+    /// Of the load balancers in front of the ingress, by Service. They replace the node's.
+    balancers: BTreeMap<ObjectKey, Vec<LoadBalancerIngress>>,
+}
+
+impl Addresses {
+    pub fn new(node: &[IpAddr]) -> Self {
+        let entry = |ip: &IpAddr| LoadBalancerIngress { ip: ip.to_string(), ..Default::default() };
+        Self { node: node.iter().map(entry).collect(), balancers: BTreeMap::new() }
+    }
+
+    /// `service` is `None` if it was deleted. Returns true if the addresses have changed.
+    pub fn set_service(&mut self, key: &ObjectKey, service: Option<&Service>) -> bool {
+        let service = service.filter(|service| service.selects_ingress());
+        let entries = service.into_iter().flat_map(|service| &service.status.load_balancer.ingress);
+        // The status of an Ingress lacks the other fields.
+        let entry = |entry: &LoadBalancerIngress| LoadBalancerIngress {
+            ip: entry.ip.clone(),
+            hostname: entry.hostname.clone(),
+            ..Default::default()
+        };
+        let new: Vec<LoadBalancerIngress> = entries.map(entry).collect();
+        let old = self.balancers.remove(key).unwrap_or_default();
+        let has_changed = old != new;
+        if !new.is_empty() {
+            self.balancers.insert(key.clone(), new);
+        }
+        has_changed
+    }
+
+    /// Empty if this ingress writes no statuses.
+    pub fn current(&self) -> Vec<LoadBalancerIngress> {
+        if self.node.is_empty() || self.balancers.is_empty() {
+            return self.node.clone();
+        }
+        let mut all = Vec::new();
+        for entry in self.balancers.values().flatten() {
+            if !all.contains(entry) {
+                all.push(entry.clone());
+            }
+        }
+        all
+    }
+}
+
+/// True if the status must be written.
+pub fn is_outdated(ingress: &Ingress, addresses: &[LoadBalancerIngress]) -> bool {
+    !addresses.is_empty() && ingress.status.load_balancer.ingress != addresses
 }
 
 /// One after the other, apart from the routes: thousands of new Ingresses are served before all of them say so.
@@ -26,7 +72,7 @@ pub(crate) async fn write(
     ingresses: Arc<Cache<()>>,
     news: Arc<News>,
     queue: Arc<Queue<ObjectKey>>,
-    addresses: Vec<IpAddr>,
+    addresses: watch::Receiver<Vec<LoadBalancerIngress>>,
     mut leading: watch::Receiver<bool>,
 ) {
     loop {
@@ -45,10 +91,9 @@ pub(crate) async fn write(
         let ingress =
             ingresses.get_key(&key).and_then(|entry| entry.object.parse::<Ingress>().ok());
         let ingress = ingress.filter(|_| *leading.borrow());
-        let is_done = match ingress.and_then(|ingress| missing(&ingress, &addresses)) {
-            Some(addresses) => patch(&*api, &key, &addresses).await,
-            None => true,
-        };
+        let addresses = addresses.borrow().clone();
+        let is_done = !ingress.is_some_and(|ingress| is_outdated(&ingress, &addresses))
+            || patch(&*api, &key, &addresses).await;
         if is_done {
             queue.forget(&key);
         } else {

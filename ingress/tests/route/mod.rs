@@ -314,11 +314,11 @@ fn who_names_a_class_that_is_not_there_is_told() {
 #[test]
 fn an_address_is_written_only_where_it_differs() {
     let told = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
-    let addresses = ["192.0.2.1".parse().expect("an address")];
-    let missing = status::missing(&read(json!({})), &addresses).expect("is missing");
-    assert_eq!(missing.iter().map(|one| &*one.ip).collect::<Vec<_>>(), ["192.0.2.1"]);
-    assert_eq!(status::missing(&read(told), &addresses), None);
-    assert_eq!(status::missing(&read(json!({})), &[]), None);
+    let addresses = status::Addresses::new(&["192.0.2.1".parse().expect("an address")]).current();
+    assert_eq!(addresses.iter().map(|one| &*one.ip).collect::<Vec<_>>(), ["192.0.2.1"]);
+    assert!(status::is_outdated(&read(json!({})), &addresses));
+    assert!(!status::is_outdated(&read(told), &addresses));
+    assert!(!status::is_outdated(&read(json!({})), &[]));
 }
 
 /// A table of one Ingress with these annotations and rules, and what is told of it.

@@ -13,6 +13,23 @@ pub const INGRESS_CONTROLLER: &str = "skiff.dev/ingress";
 /// The class that it makes at its first start.
 pub const INGRESS_CLASS: &str = "skiff";
 
+/// The ingress is not a pod, but selectors match it as one in this namespace.
+pub const INGRESS_NAMESPACE: &str = "kube-system";
+/// The labels of that pod. The first one identifies it.
+pub const INGRESS_POD_LABELS: [(&str, &str); 2] =
+    [("app.kubernetes.io/name", "skiff-ingress"), ("app.kubernetes.io/component", "controller")];
+
+impl super::Service {
+    /// True if the Service's endpoints are the built-in ingresses.
+    pub fn selects_ingress(&self) -> bool {
+        let selector = &self.spec.selector;
+        let [(name_key, _), _] = INGRESS_POD_LABELS;
+        self.metadata.namespace == INGRESS_NAMESPACE
+            && selector.contains_key(name_key)
+            && selector.iter().all(|(key, value)| INGRESS_POD_LABELS.contains(&(key, value)))
+    }
+}
+
 /// Any value other than `true` keeps the certificates and Secrets of the ingress from a node. A node
 /// cannot set or remove a label with this prefix.
 pub const INGRESS_TLS_LABEL: &str = "node-restriction.kubernetes.io/ingress-tls";

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::meta::{Condition, ObjectMeta};
+use crate::node::conditions::INGRESS_UNAVAILABLE;
 use crate::quantity::Quantity;
 use crate::timestamp::Timestamp;
 
@@ -61,6 +62,10 @@ pub const SYSCTL_WARNING: &str = "skiff.dev/sysctl-warning";
 pub const NETWORK_WARNING: &str = "skiff.dev/network-warning";
 /// The annotation in which a node publishes its WireGuard public key.
 pub const WIREGUARD_KEY: &str = "skiff.dev/wireguard-public-key";
+/// The taint of a node that the cluster autoscaler is about to delete.
+pub const TO_BE_DELETED_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
+/// A namespace whose pods may use other addresses than their own has this label and value.
+pub const POD_ROUTING_LABEL: (&str, &str) = ("skiff.dev/pod-routing", "allowed");
 /// The label and the taint of the nodes of `skiff simulate`.
 pub const SIMULATED: &str = "skiff.io/simulated";
 /// The TTL, or IPv6 hop limit, of the ingress's connections to pods. Masqueraded traffic has the same source address,
@@ -81,6 +86,14 @@ impl Node {
     pub fn is_out_of_service(&self) -> bool {
         let mut taints = self.spec.taints.iter();
         !self.is_ready() && taints.any(|taint| taint.key == "node.kubernetes.io/out-of-service")
+    }
+
+    /// True if the node is Ready, and runs an ingress that reports no failure.
+    pub fn has_ready_ingress(&self) -> bool {
+        let mut conditions = self.status.conditions.iter();
+        self.is_ready()
+            && self.ingress_ports().next().is_some()
+            && !conditions.any(|one| one.type_ == INGRESS_UNAVAILABLE && one.status == "True")
     }
 
     pub fn ingress_ports(&self) -> impl Iterator<Item = u16> {

@@ -8,7 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use skiff_cluster::leadership::Ready;
 use skiff_kit::metrics::{self, Registration};
-use skiff_proto::node::conditions::{DNS_UNAVAILABLE, POLICY_UNAVAILABLE, Problems};
+use skiff_proto::node::conditions::{
+    DNS_UNAVAILABLE, GATEWAY_PORT_UNAVAILABLE, INGRESS_UNAVAILABLE, POLICY_UNAVAILABLE, Problems,
+};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -20,9 +22,10 @@ pub const CONTAINERD: &str = "ContainerRuntimeUnavailable";
 pub const CONTROLLERS: &str = "ControllersUnavailable";
 pub const DNS: &str = DNS_UNAVAILABLE;
 pub const ENCRYPTION: &str = "SecretsEncryptionFailing";
+pub const GATEWAY_PORT: &str = GATEWAY_PORT_UNAVAILABLE;
 pub const HOST: &str = "HostRequirementsNotMet";
 pub const IMAGE_IMPORT: &str = "ImageImportFailing";
-pub const INGRESS: &str = "IngressUnavailable";
+pub const INGRESS: &str = INGRESS_UNAVAILABLE;
 pub const KUBELET: &str = "KubeletUnavailable";
 pub const MANIFESTS: &str = "ManifestsFailing";
 pub const NETWORK_POLICY: &str = POLICY_UNAVAILABLE;

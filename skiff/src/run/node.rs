@@ -131,6 +131,7 @@ pub fn ingress(
     config.inspector = links.inspector.clone();
     config.handover = data_plane.handover.clone();
     let watch_start = links.follow("ingress", conditions::INGRESS, &config.problem);
+    links.conditions.follow(conditions::GATEWAY_PORT, config.gateway_problem.subscribe());
     let relay = links.relay_started.clone().zip(links.problems.get("proxy").cloned());
     component(|access: Access, part: Context| {
         match &access {

@@ -13,6 +13,7 @@ mod encryption;
 mod expiry;
 mod faults;
 mod firewall;
+mod ingress_address;
 mod lab;
 mod linearizability;
 mod nat;

@@ -37,7 +37,7 @@ use self::timers::Timers;
 use super::settings::Settings;
 
 /// The taint of a node that is being removed. Other programs know it by this name.
-pub const DRAINING: &str = "ToBeDeletedByClusterAutoscaler";
+pub const DRAINING: &str = skiff_proto::model::TO_BE_DELETED_TAINT;
 /// The namespace and name of the ConfigMap with the size of each growing group.
 pub const REQUESTS: (&str, &str) = ("kube-system", "skiff-cluster-autoscaler");
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(10);

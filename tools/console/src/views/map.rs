@@ -54,6 +54,8 @@ struct Card {
     detail: String,
     /// The names of a route's Gateways.
     gateways: String,
+    /// The load balancer in front of an Ingress, and the node that announces it.
+    address: String,
     problem: String,
     in_progress: bool,
     /// A destination for the trace view.
@@ -304,6 +306,7 @@ fn ingress_card(facts: Facts<'_>, ingress: &Value) -> Card {
         } else {
             format!("{}://{address}{path}", if has_tls { "https" } else { "http" })
         },
+        address: why::ingress_address(facts, ingress).unwrap_or_default(),
         ..card(facts, ingress)
     }
 }

@@ -1,7 +1,10 @@
 //! The built-in components that cannot do their job, as the nodes' conditions report them.
 
 use serde_json::Value;
-use skiff_proto::node::conditions::{COMPONENT_FAILING, DNS_UNAVAILABLE, POLICY_UNAVAILABLE};
+use skiff_proto::node::conditions::{
+    COMPONENT_FAILING, DNS_UNAVAILABLE, GATEWAY_PORT_UNAVAILABLE, INGRESS_UNAVAILABLE,
+    POLICY_UNAVAILABLE,
+};
 use skiff_proto::resource::NODES;
 
 use super::{Cause, Facts, Finding};
@@ -9,8 +12,9 @@ use crate::advice::Advice;
 use crate::fields::{condition, is_ready, items, text};
 
 pub const DNS: &str = DNS_UNAVAILABLE;
+pub const GATEWAY_PORT: &str = GATEWAY_PORT_UNAVAILABLE;
 pub const HOST: &str = "HostRequirementsNotMet";
-pub const INGRESS: &str = "IngressUnavailable";
+pub const INGRESS: &str = INGRESS_UNAVAILABLE;
 pub const PROXY: &str = "ServiceProxyUnavailable";
 pub const SCHEDULER: &str = "SchedulerUnavailable";
 
@@ -27,6 +31,7 @@ fn finding(node: &Value, condition: &Value) -> Finding {
     let kind = text(condition, &["type"]);
     let (cause, summary) = match kind {
         DNS => (Cause::ComponentDown, "cannot serve cluster DNS"),
+        GATEWAY_PORT => (Cause::IngressDown, "cannot open the port of a Gateway"),
         HOST => (Cause::ComponentDown, "does not meet a host requirement"),
         INGRESS => (Cause::IngressDown, "cannot serve Ingresses and Gateways"),
         PROXY => (Cause::ComponentDown, "cannot update its Service rules"),

@@ -6,7 +6,9 @@ use skiff_proto::model::{INGRESS_PORTS, Ingress, IngressClass, IngressProblem, S
 use skiff_proto::resource::{INGRESS_CLASSES, NODES, SECRETS, SERVICES};
 
 use super::references::missing;
-use super::{Cause, Facts, Finding, component, connections, dependency, policy, service};
+use super::{
+    Cause, Facts, Finding, component, connections, dependency, ingress_address, policy, service,
+};
 use crate::fields::{backends, is_ready, items, name, namespace, text};
 use crate::gateway::key;
 
@@ -38,9 +40,11 @@ fn cannot_start(facts: Facts<'_>, node: &Value) -> Option<Finding> {
 }
 
 pub fn down(facts: Facts<'_>, object: &Value) -> Option<Finding> {
-    Cause::Dependency
-        .at(object, "is not served on every node")
-        .caused_by(nodes(facts).filter_map(|node| down_on(facts, node)))
+    let lacks_port = |node| {
+        component::failure(node, component::GATEWAY_PORT).filter(|_| object["kind"] != "Ingress")
+    };
+    let causes = nodes(facts).filter_map(|node| down_on(facts, node).or_else(|| lacks_port(node)));
+    Cause::Dependency.at(object, "is not served on every node").caused_by(causes)
 }
 
 pub fn explain(facts: Facts<'_>, object: &Value) -> Option<Finding> {
@@ -98,6 +102,7 @@ pub fn explain(facts: Facts<'_>, object: &Value) -> Option<Finding> {
         (here, text(to, &["name"]), to["port"].get("name").unwrap_or(&to["port"]["number"]))
     });
     let found = [
+        (is_ours == Some(true)).then(|| ingress_address::of_ingress(facts, object)).flatten(),
         through("cannot reach its auth-url").caused_by(auth),
         of_backends(facts, object, services, is_ours == Some(true)),
         match is_ours {

@@ -12,7 +12,9 @@ use skiff_proto::resource::{
 
 use super::endpoints::{self, accepts};
 use super::references::{join, missing};
-use super::{Cause, Facts, Finding, component, connections, dependency, path, pod, policy};
+use super::{
+    Cause, Facts, Finding, component, connections, dependency, ingress_address, path, pod, policy,
+};
 use crate::fields::{
     containers, controller, has_ended, is_ready, items, name, namespace, pairs, protocol, selects,
     text,
@@ -53,6 +55,7 @@ pub fn explain(facts: Facts<'_>, service: &Value) -> Option<Finding> {
             unmapped_port(facts, service, &Value::Null),
             only_local(facts, service),
             mixed(facts, service),
+            ingress_address::hides_clients(service),
         ];
         warnings.into_iter().flatten().for_each(|warning| facts.warn(warning));
     }
@@ -363,6 +366,9 @@ fn without_endpoints(
     port: &Value,
     slices: &[&Value],
 ) -> Finding {
+    if ingress_address::selects_ingress(service) {
+        return ingress_address::without_endpoints(facts, service);
+    }
     let (selector, here) = (&service["spec"]["selector"], namespace(service));
     let finding = Cause::NoEndpoints.at(service, "has no ready endpoints");
     if pairs(selector).is_empty() {

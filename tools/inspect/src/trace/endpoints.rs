@@ -122,7 +122,11 @@ pub fn missing(pod: &Pod, reason: Option<&NotReady>) -> End {
 /// The stage, as people read it.
 pub fn hop(service: &Service, taking: &[Endpoint], selected: &[(&Pod, Option<NotReady>)]) -> Hop {
     let line = |endpoint: &Endpoint| {
-        let who = if endpoint.pod.is_empty() { "no pod" } else { &endpoint.pod };
+        let who = match &*endpoint.pod {
+            "" if service.selects_ingress() => "the ingress",
+            "" => "no pod",
+            pod => pod,
+        };
         let node = if endpoint.node.is_empty() { "?" } else { &endpoint.node };
         format!("{who}  {}  on node {node}", socket(&endpoint.address, endpoint.port))
     };
@@ -146,6 +150,9 @@ pub fn why_none(
     let name = &service.metadata.name;
     if service.spec.selector.is_empty() {
         return format!("Service {name} has no selector and no manually created endpoints");
+    }
+    if selected.is_empty() && service.selects_ingress() {
+        return format!("Service {name} has no endpoint: no node's ingress is ready on this port");
     }
     if selected.is_empty() {
         let labels: Vec<String> =

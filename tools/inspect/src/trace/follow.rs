@@ -6,7 +6,7 @@ use skiff_client::Target;
 use skiff_proto::{FieldSelector, Resource, resource};
 
 use super::target::To;
-use super::world::ANNOUNCERS;
+use crate::checks::ANNOUNCERS;
 use crate::gateway::route_resources;
 
 const OF_NAMESPACES: [Resource; 5] = [

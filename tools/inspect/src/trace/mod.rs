@@ -105,7 +105,7 @@ impl Request {
             To::Pod { name, port } => service::to_pod(world, name, *port, None, from).await?,
         };
         if let To::Url(url) = to {
-            url::continue_at_gateway(world, url, &mut story).await;
+            url::continue_at_ingress(world, url, &mut story).await;
         }
         if let Some(local) = local.filter(|_| is_external && story.reached) {
             published::note_missing_route(local, &mut story);

@@ -309,7 +309,7 @@ pub fn denial(policy: &TracedPolicy, pod: &str) -> String {
 }
 
 /// What the rules of the first node make of a packet to a Service.
-pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint]) -> Hop {
+pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint], is_local: bool) -> Hop {
     let mode = if status.proxy_mode.is_empty() { "no rules" } else { &status.proxy_mode };
     let outcomes = &status.outcomes;
     let is_kept = outcomes.iter().flat_map(|of| &of.rules).any(|rule| rule.contains("@affinity "));
@@ -346,7 +346,10 @@ pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint]) -> Hop {
                 ));
             }
         }
-        let missing = wanted.difference(&found).filter(|_| !is_kept);
+        // The traffic policy Local leaves out the endpoints on other nodes.
+        let required = taking.iter().filter(|endpoint| !is_local || endpoint.node == node);
+        let required: BTreeSet<String> = required.map(target).collect();
+        let missing = required.difference(&found).filter(|_| !is_kept);
         let missing = missing.map(|at| format!("missing from the kernel's rules: {at}"));
         let stale = found
             .difference(&wanted)

@@ -106,7 +106,7 @@ async fn first_accepting(
             To::Url(url) => {
                 let (url, known) = (Url { port, ..url.clone() }, vec![address.to_owned()]);
                 let mut story = url::trace(world, &url, from.clone(), Some(known)).await?;
-                url::continue_at_gateway(world, &url, &mut story).await;
+                url::continue_at_ingress(world, &url, &mut story).await;
                 story
             }
             _ => to_address(world, address, Some(port), Transport::Any, Some(from.clone())).await?,

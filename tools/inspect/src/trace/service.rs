@@ -46,6 +46,7 @@ pub async fn to_service(
     let mut story =
         Story { from: origin.told.clone(), to: format!("Service {name}"), ..Story::default() };
     story.gateway = gateway::owner(&backend.service.metadata);
+    story.is_to_ingress = backend.service.selects_ingress();
     let is_pending = at.is_none() && origin.node.is_empty() && is_pending(&backend.service);
     let front = at.map_or_else(|| front(world, &backend, &origin), Ok);
     story.push(of_service(&backend, front.as_ref().ok()));
@@ -169,7 +170,8 @@ async fn through_proxy(
     }
     let is_headless = backend.service.spec.cluster_ip == "None";
     if !is_headless {
-        story.push(rules(&origin.node, &status, &backend.taking));
+        let (_, policy) = traffic_policy(&backend.service, front);
+        story.push(rules(&origin.node, &status, &backend.taking, policy == "Local"));
     }
     if let Some(why) = stopped(&origin, &status, &backend.service, front) {
         story.fail(why);
@@ -332,13 +334,19 @@ fn is_served(origin: &Origin, service: &Service, front: &Front) -> bool {
     !balanced || ranges.is_empty() || ranges.iter().any(admits)
 }
 
-fn dropped(origin: &Origin, service: &Service, front: &Front) -> String {
-    let (spec, name) = (&service.spec, &service.metadata.name);
+/// The name and the value of the field that applies to an address.
+fn traffic_policy<'a>(service: &'a Service, front: &Front) -> (&'static str, &'a str) {
+    let spec = &service.spec;
     let is_internal = spec.cluster_ips.contains(&front.address) || spec.cluster_ip == front.address;
-    let (field, policy) = match is_internal {
+    match is_internal {
         true => ("internalTrafficPolicy", &spec.internal_traffic_policy),
         false => ("externalTrafficPolicy", &spec.external_traffic_policy),
-    };
+    }
+}
+
+fn dropped(origin: &Origin, service: &Service, front: &Front) -> String {
+    let (spec, name) = (&service.spec, &service.metadata.name);
+    let (field, policy) = traffic_policy(service, front);
     let why = if !is_served(origin, service, front) {
         format!(
             "loadBalancerSourceRanges allows only {}{}",

@@ -63,6 +63,9 @@ pub struct Story {
     /// `to` names a pod.
     #[serde(skip)]
     pub is_to_pod: bool,
+    /// The path leads through a Service that selects the built-in ingress.
+    #[serde(skip)]
+    pub is_to_ingress: bool,
     pub hops: Vec<Hop>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<End>,

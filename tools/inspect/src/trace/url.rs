@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use skiff_proto::model::{Ingress, IngressClass, NodeTraceSpec, NodeTraceStatus, TraceOutcome};
+use skiff_proto::model::{
+    INGRESS_NAMESPACE, Ingress, IngressClass, NodeTraceSpec, NodeTraceStatus, TraceOutcome,
+};
 use skiff_proto::resource;
 use tokio::time::timeout;
 
@@ -36,10 +38,7 @@ pub async fn trace(
     let mut story = Story { from: client.told.clone(), to: url.to_string(), ..Story::default() };
     // Objects are read meanwhile.
     let addresses = skiff_kit::spawn(resolve(url.host.clone(), url.port, known));
-    let (ingresses, classes) = tokio::try_join!(
-        world.all::<Ingress>(resource::INGRESSES, ""),
-        world.all::<IngressClass>(resource::INGRESS_CLASSES, ""),
-    )?;
+    let (ingresses, classes) = ingresses_and_classes(world).await?;
     let (found, others) = find(&ingresses, &classes, &url.host, &url.path);
     // Where the name leads may take longest to find out: the way from the likely node is asked for meanwhile.
     let likely = match found.as_ref().and_then(|found| published(world, found)) {
@@ -61,11 +60,16 @@ pub async fn trace(
     }
     let is_at_node = addresses.iter().flatten().any(|at| world.node_at(at).is_some());
     let mut rules = ingresses.iter().flat_map(|ingress| &ingress.spec.rules);
-    if !is_at_node
-        && !rules.any(|rule| rule.host == url.host)
-        && let Some(story) = to_likely_gateway(world, url, &addresses, &from).await?
-    {
-        return Ok(story);
+    if !is_at_node {
+        let mut likely = None;
+        if !rules.any(|rule| rule.host == url.host) {
+            likely = gateway::own_address(world, url).await;
+        }
+        if let Some(address) = likely.or_else(|| balancer_address(world, found.as_ref()?))
+            && let Some(story) = to_likely_address(world, url, &address, &addresses, &from).await?
+        {
+            return Ok(story);
+        }
     }
     let node = led_to(world, url, &addresses, &likely, &mut story);
     if node != likely {
@@ -115,6 +119,10 @@ pub async fn trace(
     Ok(story)
 }
 
+async fn ingresses_and_classes(world: &World) -> anyhow::Result<(Vec<Ingress>, Vec<IngressClass>)> {
+    tokio::try_join!(world.all(resource::INGRESSES, ""), world.all(resource::INGRESS_CLASSES, ""))
+}
+
 /// The way to an address that is no node's, but a load balancer's or one of the cluster's ranges; also at the port of
 /// the ingress.
 async fn past_ingress(
@@ -130,22 +138,32 @@ async fn past_ingress(
         Some(_) => Some(to_address(world, address, port, Transport::Tcp, from).await?),
         None => to_owner(world, address, port, Transport::Tcp, from).await?,
     };
-    if let Some(story) = story.as_mut().filter(|to| to.gateway.is_some() && *address != url.host) {
+    if let Some(story) = story.as_mut().filter(|to| leads_to_ingress(to) && *address != url.host) {
         story.hops.insert(0, Hop::new("name", &url.host, address));
     }
     Ok(story)
 }
 
-/// For a name that does not point to the cluster: the path to the Service of a Gateway that names it.
-async fn to_likely_gateway(
+fn leads_to_ingress(story: &Story) -> bool {
+    story.gateway.is_some() || story.is_to_ingress
+}
+
+/// The address in the status of an Ingress, unless that is a node's.
+fn balancer_address(world: &World, found: &Found<'_>) -> Option<String> {
+    let address = &found.ingress.status.load_balancer.ingress.first()?.ip;
+    (!address.is_empty() && world.node_at(address).is_none()).then(|| address.clone())
+}
+
+/// For a name that does not point to the cluster: the path to the `address` of a Gateway or an Ingress that names it.
+async fn to_likely_address(
     world: &World,
     url: &Url,
+    address: &str,
     addresses: &Addresses,
     from: &From,
 ) -> anyhow::Result<Option<Story>> {
-    let Some(address) = gateway::own_address(world, url).await else { return Ok(None) };
-    let story = to_owner(world, &address, Some(url.port), Transport::Tcp, Some(from.clone()));
-    let Some(mut story) = story.await?.filter(|to| to.gateway.is_some()) else { return Ok(None) };
+    let story = to_owner(world, address, Some(url.port), Transport::Tcp, Some(from.clone()));
+    let Some(mut story) = story.await?.filter(leads_to_ingress) else { return Ok(None) };
     let says = match addresses {
         Ok(all) => format!("{}, which is not an address of this cluster", all.join(", ")),
         Err(why) => format!("does not resolve on this host ({why}); assuming {address}"),
@@ -155,11 +173,16 @@ async fn to_likely_gateway(
     Ok(Some(story))
 }
 
-/// Continues a trace that ends at the Service of a Gateway, whose endpoints are the nodes' ingresses.
-pub async fn continue_at_gateway(world: &World, url: &Url, story: &mut Story) {
-    let (Some(gateway), Some(attempt)) = (&story.gateway, &mut story.attempt) else { return };
-    let why = skiff_command::client(&gateway.namespace, "why");
-    let hint = format!("see `{}`", why.arg(format!("gateway/{}", gateway.name)));
+/// Continues a trace that ends at a Service whose endpoints are the nodes' ingresses.
+pub async fn continue_at_ingress(world: &World, url: &Url, story: &mut Story) {
+    let why = match &story.gateway {
+        Some(gateway) => skiff_command::client(&gateway.namespace, "why")
+            .arg(format!("gateway/{}", gateway.name)),
+        None if story.is_to_ingress => skiff_command::client(INGRESS_NAMESPACE, "why"),
+        None => return,
+    };
+    let Some(attempt) = &mut story.attempt else { return };
+    let hint = format!("see `{why}`");
     attempt.ends_at_ingress = true;
     let (node, source) = (attempt.node.clone(), attempt.spec.source.clone());
     let client = Origin { node, source, ..Origin::default() };
@@ -175,11 +198,20 @@ pub async fn continue_at_gateway(world: &World, url: &Url, story: &mut Story) {
     let entry = enter(world, &node, &Url { port, ..url.clone() }, &client).await;
     match entry.map(|entry| entry.ingress) {
         Ok(Some(live)) => {
-            routing::trace(world, url, &node, &live, Expected::default(), story).await
+            // The objects only add explanations.
+            let (ingresses, classes) = if story.is_to_ingress {
+                ingresses_and_classes(world).await.unwrap_or_default()
+            } else {
+                Default::default()
+            };
+            let (found, others) = find(&ingresses, &classes, &url.host, &url.path);
+            let expected = Expected { ingresses: &ingresses, found, others, behind: None };
+            routing::trace(world, url, &node, &live, expected, story).await
         }
         Ok(None) => {
             let (protocol, port) = (if url.is_https { "HTTPS" } else { "HTTP" }, url.port);
-            story.fail(format!("The Gateway does not serve {protocol} on port {port}: {hint}"));
+            let server = if story.is_to_ingress { "ingress" } else { "Gateway" };
+            story.fail(format!("The {server} does not serve {protocol} on port {port}: {hint}"));
         }
         Err(why) => story.fail(format!("Cannot query the ingress on node {node}: {why}")),
     }

@@ -21,7 +21,7 @@ use super::endpoints::{Endpoint, NotReady, selected};
 use super::packet::{Leg, Origin, SOMEBODY, SOMEBODY_IPV6, alike};
 use super::path;
 use super::target::{From, Named};
-use crate::checks::endpoints;
+use crate::checks::{ANNOUNCERS, endpoints};
 use crate::errors::explain;
 use crate::fields::{items, text};
 use crate::local::LocalCluster;
@@ -31,9 +31,6 @@ use crate::snapshot::{Filter, Snapshot};
 pub const PATIENCE: Duration = Duration::from_secs(5);
 /// Endpoints that are followed to their pods; the proxies choose among all.
 pub const FOLLOWED: usize = 8;
-
-/// Namespace and name of the ConfigMap that says which node answers for which address of the pool.
-pub const ANNOUNCERS: (&str, &str) = ("kube-system", "skiff-load-balancer");
 
 pub struct World {
     pub snapshot: Snapshot,

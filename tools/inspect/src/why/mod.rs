@@ -10,7 +10,9 @@ use serde::Serialize;
 use serde_json::Value;
 use skiff_proto::model::Change;
 
-pub use crate::checks::{PodState, Store, explain, has_readiness, node_problems, pod_state};
+pub use crate::checks::{
+    PodState, Store, explain, has_readiness, ingress_address, node_problems, pod_state,
+};
 use crate::checks::{changes, check};
 pub use crate::finding::{Cause, Finding, render};
 pub use crate::snapshot::{Facts, Observer, resolve};

@@ -4,7 +4,7 @@ mod objects;
 mod request;
 pub mod state;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -79,12 +79,22 @@ async fn show(demo: &Demo, ingress_port: u16, local: Option<&Cluster>) -> anyhow
     // Every running ingress controller has a class.
     let classes = demo.list(&resource::INGRESS_CLASSES, "").await;
     let has_ingress = !classes.is_ok_and(|classes| classes.is_empty());
+    // A load balancer in front of the ingress comes first. A local cluster publishes only the nodes' ports.
+    let ingress = demo.get(&resource::INGRESSES).await.unwrap_or_default();
+    let published = ingress["status"]["loadBalancer"]["ingress"][0]["ip"].as_str();
+    let balancer = published.and_then(|ip| ip.parse::<IpAddr>().ok());
+    let uses_default_port = local.is_none() && ingress_port == 80;
+    let balancer = balancer.filter(|ip| uses_default_port && !addresses.contains(ip));
+    let entries = match balancer {
+        Some(ip) => vec![SocketAddr::new(ip, 80)],
+        None => at(ingress_port),
+    };
 
     tell(format_args!("Sending requests to the nodes\n"));
     let (by_node_port, by_ingress) =
         tokio::join!(request::collect(at(node_port), pods.len(), local), async {
             match has_ingress {
-                true => Some(request::collect(at(ingress_port), pods.len(), local).await),
+                true => Some(request::collect(entries, pods.len(), local).await),
                 false => None,
             }
         });

@@ -25,6 +25,7 @@ type Card = {
   object: Reference;
   detail: string;
   gateways: string;
+  address: string;
   problem: string;
   inProgress: boolean;
   trace: string;
@@ -55,13 +56,19 @@ function columnName({ nodes, name }: Column, isOnly: boolean): string {
 }
 
 function CardView({ card, next, children }: { card: Card; next?: Card[]; children?: ComponentChildren }): JSX.Element {
-  const { object, detail, gateways, problem, trace } = card;
+  const { object, detail, gateways, address, problem, trace } = card;
   const brief = problem.replace(/^has a container, (\S+), that/, "$1");
   return (
     <div class={`card ${health(card)}`} data-kind={object.kind}>
       <ObjectLink to={object} class="stop">
         <span class="kind">
-          {object.kind}
+          {address ? (
+            <span class="address" title={`Clients connect to ${address}`}>
+              {object.kind} at {address}
+            </span>
+          ) : (
+            object.kind
+          )}
           {children}
         </span>
         <strong title={gateways ? `${object.name} on Gateway ${gateways}` : object.name}>
