@@ -4,6 +4,7 @@
 //! drops those answers, so clients send their packet again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::os::unix::ffi::OsStrExt;
@@ -13,12 +14,14 @@ use std::time::Duration;
 
 use skiff_host::program::{Program, ProgramError};
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::ports::{Handover, Port, Protocol};
 
-/// After a normal exit, skiff may not come back. Clients are refused again after this time.
-const WAIT_AFTER_EXIT: Duration = Duration::from_secs(300);
+/// skiff may not come back, however it has ended. Clients are refused again this long after the last write.
+const LIFETIME: Duration = Duration::from_secs(300);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(150);
 /// Ports that change within this time are written together.
 const BATCH_TIME: Duration = Duration::from_millis(100);
 const NFT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,13 +39,14 @@ impl WaitRules {
         Self { table: format!("inet skiff-restart-{hash:08x}"), flushed: Arc::default() }
     }
 
-    /// Keeps the table equal to the ports of `handover` until `stop`. Unless the process retires, the rules then expire.
+    /// Keeps the table equal to the ports of `handover` until `stop`. The rules then expire.
     pub async fn keep(self, handover: Handover, stop: CancellationToken) {
         let (mut written, mut has_warned) = (None, false);
+        let mut renew_at = Instant::now();
         while !stop.is_cancelled() {
             let ports = handover.ports();
             if written.as_ref() != Some(&ports) {
-                let result = self.write(&ports, None).await;
+                let result = self.write(&ports).await;
                 // Without root, skiff has no rules at all.
                 if let Some(error) = result.err().filter(|_| !has_warned && !ports.is_empty())
                     && nix::unistd::geteuid().is_root()
@@ -51,19 +55,28 @@ impl WaitRules {
                     tracing::warn!("clients will be refused while skiff is not running: {error}");
                 }
                 written = Some(ports);
+                renew_at = Instant::now() + RENEWAL_INTERVAL;
             }
             tokio::select! {
                 () = handover.changed() => {}
                 () = self.flushed.notified() => written = None,
+                () = sleep_until(renew_at) => written = None,
                 () = stop.cancelled() => {}
             }
             stop.run_until_cancelled(tokio::time::sleep(BATCH_TIME)).await;
         }
-        if let Some(ports) = written.filter(|ports| !ports.is_empty())
-            && !handover.retired().is_cancelled()
-        {
+        if let Some(ports) = written.filter(|ports| !ports.is_empty()) {
             // A failure was reported above.
-            let _ = self.write(&ports, Some(WAIT_AFTER_EXIT)).await;
+            let _ = self.write(&ports).await;
+        }
+    }
+
+    /// Keeps the rules from expiring while a retired process serves the ports.
+    pub async fn renew(&self, handover: &Handover) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            // `keep` has reported a host that cannot have the table.
+            let _ = self.write(&handover.ports()).await;
         }
     }
 
@@ -74,18 +87,14 @@ impl WaitRules {
 
     /// Blocking. A host without `nft` has no table.
     pub fn remove(&self) -> Result<(), ProgramError> {
-        match nft(&render(&self.table, &BTreeSet::new(), None)) {
+        match nft(&render(&self.table, &BTreeSet::new())) {
             Err(ProgramError::Run { .. }) => Ok(()),
             result => result,
         }
     }
 
-    async fn write(
-        &self,
-        ports: &BTreeSet<Port>,
-        expiry: Option<Duration>,
-    ) -> Result<(), ProgramError> {
-        let script = render(&self.table, ports, expiry);
+    async fn write(&self, ports: &BTreeSet<Port>) -> Result<(), ProgramError> {
+        let script = render(&self.table, ports);
         tokio::task::spawn_blocking(move || nft(&script)).await.unwrap_or(Ok(()))
     }
 }
@@ -95,7 +104,7 @@ fn nft(script: &str) -> Result<(), ProgramError> {
 }
 
 /// The script that replaces the table. Pure.
-fn render(table: &str, ports: &BTreeSet<Port>, expiry: Option<Duration>) -> String {
+fn render(table: &str, ports: &BTreeSet<Port>) -> String {
     let removal = format!("table {table}\ndelete table {table}\n");
     let mut groups = BTreeMap::<(Protocol, IpAddr), Vec<String>>::new();
     for Port { protocol, address } in ports {
@@ -120,7 +129,7 @@ fn render(table: &str, ports: &BTreeSet<Port>, expiry: Option<Duration>) -> Stri
             Protocol::Udp => writeln!(udp, "@th,{port_bit},16 {{ {ports} }} {source} drop"),
         };
     }
-    let timeout = expiry.map(|after| format!(" timeout {}s", after.as_secs())).unwrap_or_default();
+    let timeout = format!(" timeout {}s", LIFETIME.as_secs());
     // Only the reset that answers a SYN has the sequence number 0. The priority is before connection tracking,
     // so a reset has a direction only if a rule has sent it, as for a Service without endpoints at a local address.
     format!(

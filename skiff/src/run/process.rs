@@ -155,7 +155,7 @@ pub fn init_logging(filter: &str) {
 
 /// Takes away what parts have left that were here before and are left out now. Nobody would keep it up to date: an old
 /// network policy would hold for whoever gets its pods' addresses, and no add-on could have the DNS address.
-pub fn remove_leftovers(Common { enabled, .. }: &Common, claims: &Claims) {
+pub fn remove_leftovers(Common { enabled, dirs, .. }: &Common, claims: &Claims) {
     // A control plane alone may not even have the right to look.
     let is_left_out =
         |part, is_enabled: bool| enabled.kubelet && !is_enabled && claims.is_nobody_elses(part);
@@ -180,5 +180,9 @@ pub fn remove_leftovers(Common { enabled, .. }: &Common, claims: &Claims) {
     }
     if is_left_out("dns", enabled.dns) {
         removed("dns", skiff_dns::host::remove_left().map_err(Into::into));
+    }
+    if enabled.kubelet && !(enabled.ingress || enabled.dns || enabled.proxy) {
+        // Otherwise a new table replaces it. It would expire by itself.
+        let _ = WaitRules::new(&dirs.run_dir).remove();
     }
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use skiff_client::Api;
 use skiff_cluster::node::holder::Duplicate;
-use skiff_cluster::node::removed::Removed;
-use skiff_handover::{Ending, Handover, Order};
+use skiff_cluster::node::removed::{self, Removed};
+use skiff_handover::{Ending, Handover, Order, WaitRules};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, sleep};
 
@@ -51,6 +52,9 @@ pub struct Retired {
     orders: anyhow::Result<UnboundedReceiver<Order>>,
     /// True if the start has failed, and the process before this one still serves.
     has_predecessor: bool,
+    /// On an agent, whose Node may be deleted while this process serves.
+    agent_api: Option<Arc<dyn Api>>,
+    wait_rules: WaitRules,
     data_dir: PathBuf,
     drain_time: Duration,
 }
@@ -70,20 +74,40 @@ impl Retired {
         let drain = Ending::Drain(common.restart_drain_time);
         handover.set_ending(if has_predecessor { drain } else { Ending::Stop });
         handover.forget_inherited();
+        let mut agent_api = None;
         let orders = stopped.and_then(|()| {
-            data_plane.switch_apis(&remote()?);
+            let remote = remote()?;
+            data_plane.switch_apis(&remote);
+            agent_api = (!common.enabled.apiserver).then_some(remote);
             let names = components.iter().map(|component| component.name.to_owned()).collect();
             skiff_handover::offer(&common.dirs.run_dir, handover.clone(), names)
                 .context("offer the ports to the next process")
         });
-        let (data_dir, drain_time) = (common.dirs.data_dir.clone(), common.restart_drain_time);
-        Some(Self { handover, components, orders, has_predecessor, data_dir, drain_time })
+        Some(Self {
+            handover,
+            components,
+            orders,
+            has_predecessor,
+            agent_api,
+            wait_rules: WaitRules::new(&common.dirs.run_dir),
+            data_dir: common.dirs.data_dir.clone(),
+            drain_time: common.restart_drain_time,
+        })
     }
 
     /// Has the parent exit with `outcome`, and serves. Call it on the main thread, after the claims are released.
     /// If the process cannot stay, it stops the components and returns `outcome`.
     async fn serve(self, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
-        let Self { handover, components, orders, has_predecessor, data_dir, drain_time } = self;
+        let Self {
+            handover,
+            components,
+            orders,
+            has_predecessor,
+            agent_api,
+            wait_rules,
+            data_dir,
+            drain_time,
+        } = self;
         // The pods of such a node have been stopped.
         let has_left = |error: &anyhow::Error| error.is::<Removed>() || error.is::<Duplicate>();
         let orders = match orders {
@@ -120,6 +144,8 @@ impl Retired {
             () = async {}, if has_predecessor => Order::Drain,
             Some(order) = orders.recv() => order,
             _ = &mut signalled => Order::Stop,
+            () = node_deleted(agent_api.as_deref()) => Order::Stop,
+            never = wait_rules.renew(&handover) => match never {},
         };
         if order == Order::Stop {
             end(&handover, components, SHORT_DRAIN).await;
@@ -136,6 +162,13 @@ impl Retired {
         tracing::info!(pid, "the previous process exits");
         Ok(())
     }
+}
+
+/// Returns when the cluster rejects the agent, whose routes and DNS records would then be out of date.
+async fn node_deleted(agent_api: Option<&dyn Api>) {
+    let Some(api) = agent_api else { return std::future::pending().await };
+    let reason = Removed(removed::told(api).await.to_string());
+    tracing::warn!("this process stops serving traffic, because {reason}");
 }
 
 async fn end(handover: &Handover, components: Vec<Kept>, ending: Ending) {

@@ -38,4 +38,12 @@ fn a_stopped_server_and_a_stopped_agent_follow_the_cluster() {
     for target in targets {
         eventually("the new route and name", TIMEOUT, || target.check());
     }
+
+    // Without its Node, the agent can no longer follow the cluster.
+    others[0].skiff(&["delete", "node", &agent.name]);
+    eventually("the agent's ports to close", TIMEOUT, || {
+        let listening =
+            String::from_utf8_lossy(&agent.host.run("ss", &["-Htln"]).stdout).into_owned();
+        if listening.contains(":10254 ") { Err(listening) } else { Ok(()) }
+    });
 }
