@@ -2,6 +2,7 @@
 
 use std::hash::Hasher;
 
+use skiff_host::iptables::ChainDigest;
 use skiff_host::program::{Program, ProgramError};
 
 use crate::error::CniError;
@@ -31,6 +32,12 @@ pub fn jumps_to(ipv4: bool, base: &str, chain: &str) -> Result<Vec<String>, CniE
             Err(CniError::Firewall { command: format!("{} -S {base}", program(ipv4, "")), detail })
         }
     }
+}
+
+/// True if a chain of the nat table has exactly these rules. False too if iptables cannot be run.
+pub fn has_rules(ipv4: bool, chain: &str, rules: &[String]) -> bool {
+    let Ok(Ok(listing)) = iptables(ipv4, &["-S", chain]) else { return false };
+    ChainDigest::of_listing(&listing) == ChainDigest::of(rules)
 }
 
 fn program(ipv4: bool, suffix: &str) -> String {

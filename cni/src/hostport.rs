@@ -25,7 +25,7 @@ use skiff_host::file::{self, Survives};
 use crate::addr::Cidr;
 use crate::conntrack;
 use crate::error::CniError;
-use crate::firewall::{self, iptables, jumps_to, restore};
+use crate::firewall::{self, jumps_to, restore};
 use crate::ipam::lease::Holder;
 use crate::names::host_port_chains;
 use crate::nftables::{self, Table};
@@ -252,38 +252,12 @@ impl HostPorts {
         Ok(self.files()?.into_iter().filter_map(named).collect())
     }
 
-    /// Whether the jumps are there; the digest in them stands for the chains' rules.
+    /// True if the kernel has the rules of the mapped ports, and no others.
     pub fn are_present(&self, subnets: &[Cidr]) -> Result<bool, CniError> {
         let all = self.mapped_but(None)?;
         for ipv4 in [true, false] {
-            let (to, back) = rules(&self.network, ipv4, subnets, &all);
-            if to.is_empty() {
-                continue;
-            }
-            let table = table(&self.network, ipv4, subnets, &all);
-            if table.exists() {
-                if table.is_current() {
-                    continue;
-                }
+            if !is_current(&self.network, ipv4, subnets, &all)? {
                 return Ok(false);
-            }
-            if !table.is_in_iptables() {
-                return Ok(false);
-            }
-            let (nat, masquerade) = host_port_chains(&self.network);
-            let comment = comment(&self.network, &to, &back);
-            for (base, chain) in
-                [("PREROUTING", &nat), ("OUTPUT", &nat), ("POSTROUTING", &masquerade)]
-            {
-                if !jumps_to(ipv4, base, chain)?.iter().any(|jump| jump.contains(&comment)) {
-                    return Ok(false);
-                }
-            }
-            for (chain, wanted) in [(&nat, to.len()), (&masquerade, back.len())] {
-                let listing = iptables(ipv4, &["-S", chain])?.unwrap_or_default();
-                if listing.lines().filter(|line| line.starts_with("-A ")).count() != wanted {
-                    return Ok(false);
-                }
             }
         }
         Ok(true)
@@ -332,6 +306,38 @@ impl HostPorts {
     fn path(&self, holder: &Holder) -> PathBuf {
         self.dir.join(format!("{},{}", holder.ifname, holder.container))
     }
+}
+
+fn is_current(
+    network: &str,
+    ipv4: bool,
+    subnets: &[Cidr],
+    all: &[Mapped],
+) -> Result<bool, CniError> {
+    let (to, back) = rules(network, ipv4, subnets, all);
+    let table = table(network, ipv4, subnets, all);
+    if to.is_empty() {
+        return Ok(table.is_absent());
+    }
+    if table.exists() {
+        return Ok(table.is_current());
+    }
+    let (nat, masquerade) = host_port_chains(network);
+    if !firewall::has_rules(ipv4, &nat, &to) || !firewall::has_rules(ipv4, &masquerade, &back) {
+        return Ok(false);
+    }
+    let comment = comment(network, &to, &back);
+    for (base, chain) in [("PREROUTING", &nat), ("OUTPUT", &nat), ("POSTROUTING", &masquerade)] {
+        if !matches!(&jumps_to(ipv4, base, chain)?[..], [jump] if jump.contains(&comment)) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// True if the kernel has any host port rules of the network.
+pub fn has_rules(network: &str) -> bool {
+    [true, false].into_iter().any(|ipv4| !table(network, ipv4, &[], &[]).is_absent())
 }
 
 /// Removes a network's chains and the jumps to them; nothing there is fine too.

@@ -111,17 +111,13 @@ impl Masquerade {
         self.is_seen() || !self.table().exists() && matches!(iptables(self.ipv4, &rule), Ok(Ok(_)))
     }
 
-    /// Whether the jump is there and the chain has all its rules. False if iptables has been uninstalled since.
+    /// Whether the jump is there and the chain has exactly its rules. False if iptables has been uninstalled since.
     pub fn is_complete(&self) -> bool {
         let table = self.table();
         if table.exists() {
             return table.is_current();
         }
-        let has_all = |listing: String| {
-            listing.lines().filter(|line| line.starts_with("-A ")).count() == self.rules().len()
-        };
-        self.is_present()
-            && iptables(self.ipv4, &["-S", &self.chain()]).is_ok_and(|out| out.is_ok_and(has_all))
+        self.is_present() && firewall::has_rules(self.ipv4, &self.chain(), &self.rules())
     }
 
     /// Tests whether the host has a program that can write the rules.
@@ -142,25 +138,30 @@ impl Masquerade {
 
 /// Removes a network's chain and the jumps to it, in both families; nothing there is fine too.
 pub fn remove(network: &str) -> Result<bool, CniError> {
-    let chain = masquerade_chain(network);
-    let mut removed = false;
-    for ipv4 in [true, false] {
-        let table = Table::empty(ipv4, vec![chain.clone()]);
-        if table.is_in_iptables() {
-            let mut lines = vec!["*nat".to_owned(), format!(":{chain} - [0:0]")];
-            lines.extend(
-                jumps_to(ipv4, "POSTROUTING", &chain)?
-                    .iter()
-                    .map(|rule| rule.replacen("-A ", "-D ", 1)),
-            );
-            lines.push(format!("-X {chain}"));
-            lines.push("COMMIT\n".to_owned());
-            restore(ipv4, &lines.join("\n"))?;
-            removed = true;
-        }
-        removed |= table.remove()?;
+    Ok(remove_family(network, true)? | remove_family(network, false)?)
+}
+
+/// Removes the rules of a family that the network does not masquerade. Returns false if there were none.
+pub fn remove_unwanted(network: &str, ipv4: bool) -> Result<bool, CniError> {
+    if Table::empty(ipv4, vec![masquerade_chain(network)]).is_absent() {
+        return Ok(false);
     }
-    Ok(removed)
+    remove_family(network, ipv4)
+}
+
+fn remove_family(network: &str, ipv4: bool) -> Result<bool, CniError> {
+    let chain = masquerade_chain(network);
+    let table = Table::empty(ipv4, vec![chain.clone()]);
+    let is_in_iptables = table.is_in_iptables();
+    if is_in_iptables {
+        let mut lines = vec!["*nat".to_owned(), format!(":{chain} - [0:0]")];
+        let jumps = jumps_to(ipv4, "POSTROUTING", &chain)?;
+        lines.extend(jumps.iter().map(|rule| rule.replacen("-A ", "-D ", 1)));
+        lines.push(format!("-X {chain}"));
+        lines.push("COMMIT\n".to_owned());
+        restore(ipv4, &lines.join("\n"))?;
+    }
+    Ok(table.remove()? || is_in_iptables)
 }
 
 #[cfg(test)]

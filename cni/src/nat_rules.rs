@@ -24,9 +24,9 @@ pub fn jumps(ipv4: bool, base: &str, chain: &str) -> io::Result<Vec<u64>> {
     handles(ipv4, &[(TABLE, "nat"), (RULE_CHAIN, base)], &[chain])
 }
 
-/// The number of a table's rules that have this comment.
-pub fn count_rules(ipv4: bool, table: &str, comment: &str) -> io::Result<usize> {
-    Ok(handles(ipv4, &[(TABLE, table)], &[comment])?.len())
+/// The number of a table's rules that have all these texts.
+pub fn count_rules(ipv4: bool, table: &str, texts: &[&str]) -> io::Result<usize> {
+    Ok(handles(ipv4, &[(TABLE, table)], texts)?.len())
 }
 
 pub fn has_table(ipv4: bool, table: &str) -> bool {

@@ -3,6 +3,7 @@
 //! iptables comes first, because earlier releases and the administrator's own exceptions rely on its `nat` table. A
 //! table that exists stays in use, so that installing iptables later leaves no outdated rules behind.
 
+use skiff_host::iptables::has_legacy_tables;
 use skiff_host::program::{Program, ProgramError};
 
 use crate::error::CniError;
@@ -49,11 +50,23 @@ impl Table {
         nat_rules::has_table(self.ipv4, &self.name())
     }
 
-    /// True if the kernel has all the rules. It takes one netlink request.
+    /// True if the table has all of its rules and no others, and iptables-nft has none of the chains.
     pub fn is_current(&self) -> bool {
-        let found = nat_rules::count_rules(self.ipv4, &self.name(), &self.comment());
-        found
-            .is_ok_and(|found| found == self.rules().iter().map(|rules| rules.len()).sum::<usize>())
+        let wanted: usize = self.rules().iter().map(|rules| rules.len()).sum();
+        let has_wanted = |texts: &[&str]| {
+            nat_rules::count_rules(self.ipv4, &self.name(), texts)
+                .is_ok_and(|found| found == wanted)
+        };
+        has_wanted(&[&self.comment()]) && has_wanted(&[]) && !self.has_nft_chain()
+    }
+
+    /// True if neither the table nor the chains exist. It runs a program only for iptables-legacy.
+    pub fn is_absent(&self) -> bool {
+        !(self.exists() || self.has_nft_chain() || has_legacy_tables() && self.is_in_iptables())
+    }
+
+    fn has_nft_chain(&self) -> bool {
+        self.chains.iter().any(|chain| nat_rules::has_chain(self.ipv4, chain))
     }
 
     /// Writes the rules with `iptables` if that is possible, and otherwise into this table.

@@ -2,6 +2,7 @@
 //!
 //! Source: linux/rtnetlink.h, linux/pkt_sched.h and linux/pkt_cls.h.
 
+use std::collections::HashMap;
 use std::io;
 
 use skiff_host::netlink::{Connection, attribute, ignore, nested, plain, protocols};
@@ -85,6 +86,25 @@ impl TrafficControl {
             found |= body.get(4..8) == Some(&link.to_ne_bytes()) && kind == Some(&wanted);
         })?;
         Ok(found)
+    }
+
+    /// How many packets the filters of each link have dropped. The counters wrap around.
+    pub fn filter_drops(&mut self) -> io::Result<HashMap<u32, u32>> {
+        let number = |bytes: &[u8], offset: usize| {
+            Some(u32::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?))
+        };
+        let read = |body: &[u8]| {
+            if number(body, 12)? != CLSACT_PARENT {
+                return None;
+            }
+            // A `struct tc_stats` has the bytes, the packets and then the drops.
+            let statistics = attribute(body.get(HEADER_BYTES..)?, libc::TCA_STATS)?;
+            Some((number(body, 4)?, number(statistics, 12)?))
+        };
+        let mut drops = HashMap::new();
+        self.0
+            .dump(libc::RTM_GETQDISC, &header(0, 0, 0, 0), &[], |body| drops.extend(read(body)))?;
+        Ok(drops)
     }
 
     /// Adds a filter, or replaces it atomically.

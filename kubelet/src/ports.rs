@@ -460,6 +460,10 @@ pub trait Network: Send + Sync + 'static {
     fn policy_error(&self) -> Option<String> {
         None
     }
+    /// True if other nodes may drop a new pod's packets until its address is in the API.
+    fn peers_need_addresses(&self) -> bool {
+        false
+    }
     /// Makes the pod's namespace and network. Repeating it returns what is there.
     async fn set_up(
         &self,

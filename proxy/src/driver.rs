@@ -46,7 +46,7 @@ const SERVICE_CIDRS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the proxy until `shutdown`, calling `ready` once the first transaction is in. The rules stay when it ends:
 /// traffic continues while the process restarts. Once the process retires, only the relay and the health checks keep
-/// running, with the endpoints that they last had.
+/// running, with the endpoints that they last had. The health checks fail soon after.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn run(
     api: Arc<dyn Api>,
@@ -62,7 +62,7 @@ pub fn run(
         tokio::select! {
             biased;
             () = listeners.shutdown.cancelled() => {}
-            () = retired.cancelled() => {}
+            () = retired.cancelled() => config.status.stop_updates(),
             ended = keep_rules(api, &config, policies, &listeners, ready) => return ended,
         }
         listeners.drain().await;
@@ -108,9 +108,13 @@ async fn keep_rules(
     let backend = reporter.wait_for(opening).await??;
     sysctl::try_all(&sysctls);
     let _ = timeout(SERVICE_CIDRS_TIMEOUT, service_cidrs.synced()).await;
-    let mut watchdog = Watchdog::open(backend.concerns())?;
-    let mut health_checks =
-        HealthCheckServer::new(listeners.clone(), recorder.clone(), services.clone());
+    let mut watchdog = Watchdog::open(backend.is_announced().then_some(backend::concerns))?;
+    let mut health_checks = HealthCheckServer::new(
+        listeners.clone(),
+        config.status.clone(),
+        recorder.clone(),
+        services.clone(),
+    );
     let _node_ports = health_checks.serve_node(config, backend.mode(), &changes.health);
     let teller = Teller::new(recorder, services);
     let mut writer =
@@ -119,11 +123,13 @@ async fn keep_rules(
     let mut ready = Some(ready);
     pace.due = Some(Instant::now());
     loop {
+        let mut is_notified = false;
         let job = tokio::select! {
             biased;
             () = watchdog.disturbed() => {
                 sleep(SETTLE).await;
                 watchdog.catch_up();
+                is_notified = true;
                 Job::Verify
             }
             () = sleep_until_or_forever(pace.look_again) => Job::Verify,
@@ -144,7 +150,7 @@ async fn keep_rules(
         let began = Instant::now();
         let working = listeners.tasks.spawn_blocking(move || {
             let done = panics::catch(|| match job {
-                Job::Verify => at_work.verify(),
+                Job::Verify => at_work.verify(is_notified),
                 Job::Write => at_work.write(changes.tracker.lock().take()),
             });
             let done = done.unwrap_or_else(|panicked| {

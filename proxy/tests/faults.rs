@@ -97,7 +97,7 @@ fn with_legacy_iptables() {
     // What the driver does when the time has come, without waiting for it.
     let repair = || {
         let mut backend = Iptables::new(vec![plan::settings()])?;
-        assert!(backend.concerns().is_none() && backend.look_again().is_some());
+        assert!(!backend.is_announced() && backend.look_again().is_some());
         let (table, changed) = (plan::table(objects), &Default::default());
         let node_addresses = &["192.0.2.1".parse().unwrap()].into();
         let wanted = backend::Wanted { table: &table, changed, node_addresses };

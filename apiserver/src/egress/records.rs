@@ -58,6 +58,7 @@ impl Egress {
             records.volumes.iter_mut().for_each(|volume| volume.node.clone_from(&node));
             records.unavailable.iter_mut().for_each(|failure| failure.node.clone_from(&node));
             all.drops.append(&mut records.drops);
+            all.filtered.append(&mut records.filtered);
             all.lookups.append(&mut records.lookups);
             all.responses.append(&mut records.responses);
             all.containers.append(&mut records.containers);

@@ -44,6 +44,7 @@ impl Caller {
             };
             is_here(&route.namespace) && self.may_get(&resource, &route.namespace, &route.name)
         });
+        records.filtered.retain(|pod| is_here(&pod.namespace));
         records.lookups.retain(|lookup| is_here(&lookup.namespace));
         records.lookups = lookups::redact(storage, records.lookups, requested).await?;
         if !records.containers.is_empty() || !records.volumes.is_empty() {

@@ -11,6 +11,8 @@ use libc::{
 const PASS: u32 = u32::MAX;
 /// TC_ACT_SHOT.
 const DROP: u32 = 2;
+/// TC_ACT_STOLEN: the kernel frees the frame, and does not count it as dropped.
+const DISCARD: u32 = 4;
 
 /// A `struct sock_filter`.
 type Instruction = [u8; 8];
@@ -30,6 +32,8 @@ pub enum Match {
 pub enum Rule {
     Pass(Vec<Match>),
     Drop(Vec<Match>),
+    /// Like `Drop`, without counting the frame. It is for those that every kernel or bridge sends.
+    Discard(Vec<Match>),
 }
 
 /// Loads a value, and skips to the next rule unless the comparison holds.
@@ -79,6 +83,7 @@ pub fn compile(rules: &[Rule]) -> Vec<Instruction> {
         let (matches, action) = match rule {
             Rule::Pass(matches) => (matches, PASS),
             Rule::Drop(matches) => (matches, DROP),
+            Rule::Discard(matches) => (matches, DISCARD),
         };
         // A load beyond the end of the frame would end the program with 0, which accepts the frame.
         let length = matches.iter().map(Match::end).max().unwrap_or(0);

@@ -6,6 +6,7 @@
 mod bpf;
 mod plan;
 
+use std::collections::HashMap;
 use std::io;
 
 use skiff_host::netlink::plain;
@@ -70,6 +71,11 @@ pub fn set(sandbox: &str, guard: Option<&Guard>) -> Result<Option<u32>, GuardErr
         Some(libc::EEXIST) => Err(GuardError::Occupied(name)),
         _ => Err(GuardError::Kernel { link: name, source }),
     })
+}
+
+/// How many packets the guards have dropped, by the index of the host's end. The counters wrap around.
+pub fn drops() -> io::Result<HashMap<u32, u32>> {
+    TrafficControl::open()?.filter_drops()
 }
 
 /// Removes the guards of all pods.

@@ -9,6 +9,7 @@ use super::Guard;
 use super::bpf::{Match, Rule};
 
 /// Offsets in an Ethernet frame.
+const DESTINATION_MAC: u32 = 0;
 const SOURCE_MAC: u32 = 6;
 const ETHER_TYPE: u32 = 12;
 const IPV4_VERSION_AND_LENGTH: u32 = 14;
@@ -33,6 +34,8 @@ const ARP_FOR_IPV4: [u8; 6] = [0, 1, 0x08, 0x00, 6, 4];
 const LONG_IPV4_OPTIONS: u8 = 0x47;
 /// Multicast, reserved addresses and 255.255.255.255 start here.
 const FIRST_IPV4_MULTICAST: u8 = 224;
+/// How link-local IPv6 addresses begin.
+const LINK_LOCAL: [u8; 2] = [0xfe, 0x80];
 const ICMPV6: u8 = 58;
 const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
@@ -69,7 +72,7 @@ pub fn from_pod(guard: &Guard) -> Vec<Rule> {
         }
     }
     if !guard.sends_multicast {
-        rules.extend(multicast(guard).into_iter().map(Rule::Drop));
+        rules.extend(multicast(guard).into_iter().map(Rule::Discard));
     }
     for cidr in &guard.addresses {
         rules.push(pass(address(cidr.addr(), (IPV4_SOURCE, IPV6_SOURCE))));
@@ -81,6 +84,10 @@ pub fn from_pod(guard: &Guard) -> Vec<Rule> {
                 bytes(ARP_SENDER_ADDRESS, own.octets()),
             ]));
         }
+    }
+    // The pod's kernel looks for routers, joins groups and tests its addresses.
+    for source in [bytes(IPV6_SOURCE, LINK_LOCAL), bytes(IPV6_SOURCE, [0; 16])] {
+        rules.push(Rule::Discard(vec![bytes(ETHER_TYPE, IPV6), source]));
     }
     rules
 }
@@ -102,6 +109,10 @@ pub fn to_pod(guard: &Guard) -> Vec<Rule> {
     if guard.receives_multicast {
         rules.extend(multicast(guard).into_iter().map(Rule::Pass));
     }
+    // Only what was sent to this pod counts, and not what the bridge sends to all.
+    rules.push(Rule::Discard(vec![bytes(ETHER_TYPE, IPV6), bytes(IPV6_DESTINATION, LINK_LOCAL)]));
+    rules.push(Rule::Drop(vec![bytes(DESTINATION_MAC, guard.mac)]));
+    rules.push(Rule::Discard(Vec::new()));
     rules
 }
 

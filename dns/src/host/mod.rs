@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use skiff_host::nftables::Fingerprint;
 use skiff_host::rtnetlink::{Address, LOOPBACK, Netlink};
 
 use crate::error::DnsError;
@@ -30,13 +31,15 @@ pub struct Host {
     shared: Vec<IpAddr>,
     /// The address of each rule that was written, sorted.
     written: Vec<IpAddr>,
+    fingerprint: Fingerprint,
 }
 
 /// Adds the addresses, and the best kind of rules that the kernel accepts.
 pub fn prepare(addresses: &[IpAddr]) -> Result<Host, DnsError> {
     let shared = add_addresses(addresses)?;
     let (addresses, written) = (addresses.to_vec(), Vec::new());
-    let mut host = Host { addresses, redirect: Redirect::Rewrite, shared, written };
+    let fingerprint = Fingerprint::default();
+    let mut host = Host { addresses, redirect: Redirect::Rewrite, shared, written, fingerprint };
     let written = host.write_rules().or_else(|error| {
         tracing::debug!(%error, "cannot rewrite the port of DNS queries, so using DNAT");
         host.redirect = Redirect::Dnat;
@@ -68,13 +71,16 @@ impl Host {
             written => written?,
         };
         self.written.sort();
+        self.fingerprint = nftables::fingerprint()?;
         Ok(())
     }
 
-    /// Restores what another program has removed.
+    /// Restores what another program has removed or changed.
     fn repair(&mut self) -> Result<(), DnsError> {
         let shared = add_addresses(&self.addresses)?;
-        if shared == self.shared && nftables::read().is_ok_and(|found| found == self.written) {
+        let is_intact = nftables::read().is_ok_and(|found| found == self.written)
+            && nftables::fingerprint().is_ok_and(|found| found == self.fingerprint);
+        if shared == self.shared && is_intact {
             return Ok(());
         }
         self.shared = shared;

@@ -10,8 +10,8 @@ use skiff_handover::Protocol;
 use skiff_host::netfilter::Connection;
 use skiff_host::netlink::{attribute, attributes, ignore};
 use skiff_host::nftables::{
-    self, BaseChain, Change, REGISTER, equals, expression, field, load_field, load_meta,
-    load_value, number, verdict,
+    self, BaseChain, Change, Fingerprint, REGISTER, equals, expression, field, load_field,
+    load_meta, load_value, number, verdict,
 };
 
 use super::rules::{Chain, Rule, Side, Step};
@@ -37,6 +37,10 @@ pub fn replace(rules: &[Rule]) -> io::Result<()> {
 pub fn delete() -> io::Result<()> {
     let deleted = nftables::commit(FAMILY, &[nftables::delete_table(TABLE)]);
     ignore(&[libc::ENOENT, libc::EOPNOTSUPP, libc::EPROTONOSUPPORT], deleted)
+}
+
+pub fn fingerprint() -> io::Result<Fingerprint> {
+    Fingerprint::read(FAMILY, TABLE)
 }
 
 /// The address that each rule of the table matches, sorted. It also reads the rules of earlier releases.

@@ -4,7 +4,7 @@
 //! Large futures are boxed, because most pods of a burst only wait for their turn.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use skiff_proto::model::Pod;
 
@@ -19,6 +19,11 @@ use crate::pod::restart::{Anew, may_begin_anew};
 use crate::pod::sync::status_delay;
 use crate::pod::termination::{StopRequest, kill_pod_grace};
 use crate::ports::Image;
+
+/// A pod also starts while the API is unavailable.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that other nodes get to write their rules for a new address.
+const PEER_DELAY: Duration = Duration::from_millis(60);
 
 impl Worker {
     /// Keeps the status current meanwhile, because pulls and hooks can take long.
@@ -112,7 +117,11 @@ impl Worker {
         }
         let sandbox = async {
             match new_sandbox {
-                Some(attempt) => self.sandbox.create(pod, attempt).await.map(Some),
+                Some(attempt) => {
+                    let id = self.sandbox.create(pod, attempt).await?;
+                    Box::pin(self.publish_address(pod)).await;
+                    Ok::<_, SyncError>(Some(id))
+                }
                 None => Ok(observed.live_sandbox().map(|sandbox| sandbox.id.clone())),
             }
         };
@@ -126,6 +135,20 @@ impl Worker {
             }
         }
         Ok(())
+    }
+
+    /// Lets the NetworkPolicies on other nodes know the pod before it sends its first packet.
+    async fn publish_address(&self, pod: &Pod) {
+        if pod.spec.host_network || !self.deps.sandbox.network.peers_need_addresses() {
+            return;
+        }
+        // The next observation reports the error.
+        let Ok(observed) = self.containers.observe(pod).await else { return };
+        let status = self.handle.desired.borrow().pod.status.clone();
+        self.report_status(&Pod { status, ..pod.clone() }, &observed);
+        if tokio::time::timeout(PUBLISH_TIMEOUT, self.status.flush_now()).await.is_ok() {
+            tokio::time::sleep(PEER_DELAY).await;
+        }
     }
 
     /// No image is pulled while a volume is missing.

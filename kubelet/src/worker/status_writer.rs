@@ -14,7 +14,7 @@ use skiff_kit::backoff::Backoff;
 use skiff_kit::edge::{self, Pauses};
 use skiff_proto::model::{Pod, PodStatus};
 use skiff_proto::{Status, resource};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::pod::plan::is_terminal;
 use crate::pod::source::is_static;
@@ -126,6 +126,7 @@ pub struct Writer {
     wanted: watch::Sender<Arc<PodStatus>>,
     written: watch::Receiver<Arc<PodStatus>>,
     awaited: Arc<AtomicU64>,
+    is_urgent: Arc<Notify>,
 }
 
 impl Writer {
@@ -138,7 +139,9 @@ impl Writer {
         let mut target = Target::one(&resource::PODS, &pod.metadata.namespace, &pod.metadata.name);
         target.subresource = "status".into();
         let awaited = Arc::<AtomicU64>::default();
+        let is_urgent = Arc::<Notify>::default();
         let task = Task {
+            is_urgent: is_urgent.clone(),
             api,
             target,
             uid: pod.metadata.uid.clone(),
@@ -150,7 +153,7 @@ impl Writer {
             corrected: None,
         };
         skiff_kit::spawn(task.run());
-        Self { wanted, written, awaited }
+        Self { wanted, written, awaited, is_urgent }
     }
 
     /// The version of `pod`, or that of the last write if it is newer.
@@ -179,6 +182,12 @@ impl Writer {
         let mut written = self.written.clone();
         let _ = written.wait_for(|status| **status == *wanted).await;
     }
+
+    /// Like [`Self::flush`], without waiting for containers that are about to start.
+    pub async fn flush_now(&self) {
+        self.is_urgent.notify_one();
+        self.flush().await;
+    }
 }
 
 struct Task {
@@ -195,6 +204,7 @@ struct Task {
     awaited: Arc<AtomicU64>,
     /// When the status was last corrected.
     corrected: Option<Instant>,
+    is_urgent: Arc<Notify>,
 }
 
 impl Task {
@@ -217,7 +227,10 @@ impl Task {
             }
             let more = self.updates.wait_for(|status| !is_about_to_start(status));
             // Late or not, the newest is written.
-            drop(tokio::time::timeout(ABOUT_TO_START, more).await);
+            tokio::select! {
+                _ = tokio::time::timeout(ABOUT_TO_START, more) => {}
+                () = self.is_urgent.notified() => {}
+            }
             let begun = Instant::now();
             while edge::caught("kubelet-status", &object, self.write()).await.is_err() {
                 tokio::time::sleep(pauses.after(begun.elapsed())).await;

@@ -15,6 +15,7 @@
 //! | `program` | Run a program with a timeout |
 //! | `netns` | Run work in another network namespace |
 //! | `source_address` | Find the host's stable address on a route |
+//! | `iptables` | Compare written iptables rules with listed ones |
 //! | `rtnetlink` | Read and change links, addresses and routes (feature `netlink`) |
 //! | `netfilter`, `nftables` | Read and change nftables without the `nft` program (feature `netlink`) |
 //! | `netlink` | Exchange raw messages of other netlink protocols (feature `netlink`) |
@@ -26,6 +27,8 @@ pub mod disk;
 #[cfg(target_os = "linux")]
 pub mod disk_usage;
 pub mod file;
+#[cfg(target_os = "linux")]
+pub mod iptables;
 #[cfg(target_os = "linux")]
 pub mod limits;
 #[cfg(target_os = "linux")]

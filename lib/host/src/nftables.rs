@@ -2,10 +2,11 @@
 //!
 //! Source: linux/netfilter/nf_tables.h. The numbers of attributes are those of the enum that a comment names.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
 use crate::netfilter::Connection;
-use crate::netlink::{nested, plain};
+use crate::netlink::{attribute, attributes, nested, plain};
 
 pub const SUBSYSTEM: u8 = libc::NFNL_SUBSYS_NFTABLES as u8;
 pub const GET_TABLE: u16 = message_type(libc::NFT_MSG_GETTABLE);
@@ -47,6 +48,39 @@ pub fn has_table(family: u8, table: &str) -> bool {
     Connection::open()
         .and_then(|mut connection| connection.ask(GET_TABLE, family, &table_name(table), |_| ()))
         .is_ok()
+}
+
+/// A digest of a table's flags, chains and rules, without the values of counters and the elements of sets.
+///
+/// Take one after writing the table. If a later one differs, another program has changed the table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Fingerprint(u64);
+
+impl Fingerprint {
+    pub fn read(family: u8, table: &str) -> io::Result<Self> {
+        let mut connection = Connection::open()?;
+        let mut hasher = DefaultHasher::new();
+        let is_of_table =
+            |message: &[u8]| attribute(message, 1).map(read_text).as_deref() == Some(table);
+        // The flags in `nft_table_attributes`, and the name, hook, policy and type in `nft_chain_attributes`.
+        for (request, fields) in [(GET_TABLE, &[2][..]), (GET_CHAIN, &[3, 4, 5, 7])] {
+            connection.dump(request, family, |message| {
+                if is_of_table(message) {
+                    fields.iter().for_each(|field| attribute(message, *field).hash(&mut hasher));
+                }
+            })?;
+        }
+        // The chain and the expressions in `nft_rule_attributes`.
+        connection.dump_of(GET_RULE, family, &table_name(table), |rule| {
+            attribute(rule, 2).hash(&mut hasher);
+            for (_, expression) in attributes(attribute(rule, 4).unwrap_or_default()) {
+                if attribute(expression, 1) != Some(b"counter\0") {
+                    expression.hash(&mut hasher);
+                }
+            }
+        })?;
+        Ok(Self(hasher.finish()))
+    }
 }
 
 /// The first attribute of every message.

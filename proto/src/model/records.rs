@@ -86,6 +86,7 @@ model! {
     /// The subresources `connections`, `usage` and `volumes` of a Namespace.
     Records {
         drops: Vec<DroppedConnection>,
+        filtered: Vec<FilteredPod>,
         lookups: Vec<FailedLookup>,
         responses: Vec<RouteResponses>,
         containers: Vec<ContainerHistory>,
@@ -108,6 +109,8 @@ model! {
         /// Of the latest packet.
         age_seconds: u64,
     }
+    /// A pod at whose interface the source address check has dropped packets, in either direction.
+    FilteredPod { namespace: String, pod: String, packets: u64 }
     /// It has only an address if it is not a pod, or if the user may not read the pod.
     ConnectionEnd { address: String, namespace: String, pod: String }
     FailedLookup {

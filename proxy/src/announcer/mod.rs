@@ -118,7 +118,7 @@ pub fn run(
             () = shutdown.cancelled() => {}
             () = announcer.follow(&changed, &links_changed, heard) => {}
             () = networks => {}
-            () = standby::keep(held) => {}
+            () = standby::keep(held, config.handover.retired()) => {}
         }
     })
 }

@@ -11,12 +11,16 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::frame::claims;
 use super::link::Link;
 use crate::backend::nftables::exec;
+use crate::kernel::monitor::Announcement;
+use crate::pace::{SETTLE, Watchdog};
 
+const TABLE_NAME: &str = "skiff-announcer";
 const TABLE: &str = "table netdev skiff-announcer";
 const LIFETIME: Duration = Duration::from_secs(120);
 /// Clients repeat a request after about a second.
@@ -25,10 +29,29 @@ const ASKED: &str = "type ether_addr; flags dynamic,timeout; timeout 3s; size 10
 pub type Held = Vec<(IpAddr, Link)>;
 
 /// Keeps the table equal to `held`. While that is `None`, the previous process's table stays.
-pub async fn keep(mut held: watch::Receiver<Option<Held>>) {
+///
+/// It undoes the changes of other programs until `retired`, because the successor is one of them.
+pub async fn keep(mut held: watch::Receiver<Option<Held>>, retired: CancellationToken) {
     let (mut renewal, mut has_warned) = (Duration::MAX, false);
-    while !matches!(timeout(renewal, held.changed()).await, Ok(Err(_))) {
+    let mut watchdog = Watchdog::Silent;
+    loop {
+        tokio::select! {
+            changed = timeout(renewal, held.changed()) => {
+                if matches!(changed, Ok(Err(_))) {
+                    return;
+                }
+            }
+            Some(()) = retired.run_until_cancelled(watchdog.disturbed()) => {
+                sleep(SETTLE).await;
+                watchdog.catch_up();
+            }
+        }
         let Some(held) = held.borrow_and_update().clone() else { continue };
+        if matches!(watchdog, Watchdog::Silent) {
+            let concerns = |change: &Announcement| exec::is_about(change, TABLE_NAME);
+            // Without nftables, the table cannot be written either, and that is reported.
+            watchdog = Watchdog::open(Some(concerns)).unwrap_or(Watchdog::Silent);
+        }
         let script = render(&held);
         renewal = if held.is_empty() { Duration::MAX } else { LIFETIME / 2 };
         if let Ok(Err(error)) = spawn_blocking(move || exec::load(&script)).await

@@ -50,9 +50,9 @@ pub trait Backend: Send {
     /// What was written is not known any more.
     fn start_over(&mut self);
 
-    /// Tells the kernel's announcements of changes of nftables that are about what was written; none: none is.
-    fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
-        None
+    /// False if the mode works without nftables, and the kernel may lack it.
+    fn is_announced(&self) -> bool {
+        true
     }
 
     /// When to verify without an announcement; none: never.
@@ -134,6 +134,13 @@ pub fn open(
         Mode::Userspace => Box::new(Userspace::new(settings, policies, listeners)),
         Mode::Auto | Mode::Nftables => Box::new(Nftables::new(settings, Balancing::Rules)?),
     })
+}
+
+/// True if a change concerns the rules of any mode. Saved rules may be from the time of another one.
+pub fn concerns(change: &Announcement) -> bool {
+    iptables::announce::concerns_services(change)
+        || nftables::concerns(change)
+        || userspace::concerns(change)
 }
 
 /// Removes from the calling thread's network namespace what any mode but `kept` has left there. Says whether there was

@@ -191,7 +191,11 @@ impl NodeInfo {
         let external = node.status.addresses.iter().filter(|address| address.type_ == "ExternalIP");
         let external = external.filter_map(|address| address.address.parse().ok()).collect();
         let is_draining = node.metadata.deletion_timestamp.is_some()
-            || node.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler");
+            || node
+                .spec
+                .taints
+                .iter()
+                .any(|taint| taint.key == skiff_proto::model::TO_BE_DELETED_TAINT);
         NodeInfo { external, location: Location::of(node), is_draining }
     }
 }

@@ -25,7 +25,7 @@ pub const MASQUERADE_MARK: &str = "0x1000";
 pub const OTHER_MARKS: &str = "0xffffefff";
 
 /// Each address family has rules of its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Family {
     Ipv4,
     Ipv6,

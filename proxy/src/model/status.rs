@@ -2,10 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long rules that are no longer updated still pass health checks. A restart takes less.
+const STALE_AFTER: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
@@ -19,9 +24,20 @@ pub struct Status {
     /// The load balancer addresses whose rules are written and lead to an endpoint.
     pub(crate) served: watch::Sender<BTreeSet<IpAddr>>,
     problems: Arc<Mutex<BTreeMap<Source, String>>>,
+    updates_stopped: Arc<OnceLock<Instant>>,
 }
 
 impl Status {
+    /// Records that this process will not write rules again.
+    pub(crate) fn stop_updates(&self) {
+        self.updates_stopped.get_or_init(Instant::now);
+    }
+
+    /// True if the rules may lead to pods that no longer exist.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.updates_stopped.get().is_some_and(|since| since.elapsed() >= STALE_AFTER)
+    }
+
     pub(crate) fn has_problem(&self, source: Source) -> bool {
         self.problems.lock().contains_key(&source)
     }

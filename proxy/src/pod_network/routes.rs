@@ -142,7 +142,7 @@ impl Driver {
     /// Returns the time until the next one is due, if nothing triggers it earlier.
     async fn sync(&mut self, own: Arc<NodeNetwork>, peers: Arc<[Peer]>) -> Duration {
         let backend = self.config.backend;
-        if self.triggers.reset(backend == Backend::Wireguard || !peers.is_empty()) {
+        if self.triggers.reset() {
             self.network.lock().forget_table();
         }
         let inputs = (self.config.clone(), self.network.clone(), own.clone(), peers.clone());

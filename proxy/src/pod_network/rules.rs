@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
+use skiff_host::iptables::has_legacy_tables;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
 use tokio_util::sync::CancellationToken;
@@ -14,9 +15,10 @@ use crate::kernel::monitor::Monitor;
 /// A flush is announced rule by rule: this long after the first announcement it is looked at once.
 const SETTLE: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(30);
+const LEGACY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Puts masquerade and host ports back when another program has flushed them; the proxy does the
-/// same for the rules of Services. The kernel announces it, so nothing is looked at meanwhile.
+/// Restores the masquerade and host port rules when another program has changed them. The kernel reports that, except
+/// for iptables-legacy.
 pub async fn keep_rules(config: Arc<Config>, on_flush: OnFlush, shutdown: CancellationToken) {
     let mut backoff = Backoff::new(SETTLE, LAST_RETRY);
     // One that stopped for good would leave pods without the outside after the next flush.
@@ -46,7 +48,13 @@ async fn follow_rules(config: &Arc<Config>, on_flush: &OnFlush) {
         if !has_failed {
             backoff.reset();
         }
-        let retry = if has_failed { backoff.next() } else { Duration::MAX };
+        let retry = if has_failed {
+            backoff.next()
+        } else if has_legacy_tables() {
+            LEGACY_CHECK_INTERVAL
+        } else {
+            Duration::MAX
+        };
         after_flush = Some(on_flush.clone());
         tokio::select! {
             () = disturbed(&mut monitor) => tokio::time::sleep(SETTLE).await,

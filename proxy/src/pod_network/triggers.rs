@@ -54,11 +54,10 @@ impl Triggers {
     }
 
     /// Call it before a repair. Returns whether another program has changed the nftables table.
-    pub fn reset(&mut self, has_table: bool) -> bool {
+    pub fn reset(&mut self) -> bool {
         self.due = None;
-        if !has_table {
-            self.rules = None;
-        } else if self.rules.is_none() {
+        // Also on a node that needs no table, because saved rules may bring one back.
+        if self.rules.is_none() {
             // If the kernel has no nftables, writing the table fails too, and that is reported.
             self.rules = Monitor::open(|announced| is_about(announced, Network::TABLE)).ok();
         } else if let Some(rules) = self.rules.as_mut().filter(|_| self.table_changed) {

@@ -153,6 +153,10 @@ impl Cluster {
         changed
     }
 
+    pub fn has_remote_pods(&self) -> bool {
+        self.owners.len() > self.interfaces().flat_map(Interface::ips).count()
+    }
+
     /// Who has an address.
     pub fn pod_at(&self, address: IpAddr) -> Option<(&ObjectKey, &Pod)> {
         self.pods.get_key_value(self.owners.get(&address)?)

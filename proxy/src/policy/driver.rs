@@ -1,10 +1,12 @@
 //! Keeps the kernel's table as policies say, while there is any.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skiff_client::Api;
+use skiff_host::nftables::Fingerprint;
 use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::panics;
 use tokio::sync::{mpsc, watch};
@@ -75,6 +77,17 @@ fn has_policies(shared: &Shared) -> bool {
     !shared.state().cluster.policies.is_empty()
 }
 
+async fn remove_rules() {
+    match spawn_blocking(exec::remove).await {
+        Ok(Ok(true)) => tracing::info!("no network policies remain, removed their rules"),
+        Ok(Ok(false)) | Err(_) => {}
+        Ok(Err(error)) => tracing::warn!(
+            %error,
+            "failed to remove the rules of the last network policy; run: nft delete table ip skiff-policy"
+        ),
+    }
+}
+
 async fn all_known(synced: &mut watch::Receiver<bool>) {
     // An error: its follower has stopped, and so will this.
     if synced.wait_for(|synced| *synced).await.is_err() {
@@ -99,6 +112,8 @@ impl Enforcer {
             if self.shutdown.is_cancelled() {
                 return Ok(());
             }
+            // Saved rules may bring back the table. A kernel without nftables cannot have one.
+            let mut watchdog = Watchdog::open(Some(exec::concerns)).unwrap_or(Watchdog::Silent);
             self.let_go().await;
             if let Some(ready) = ready.take() {
                 ready();
@@ -109,6 +124,11 @@ impl Enforcer {
                     () = &mut check => {}
                     () = self.shutdown.cancelled() => return Ok(()),
                     () = self.shared.wake.notified() => {}
+                    () = watchdog.disturbed() => {
+                        sleep(SETTLE).await;
+                        watchdog.catch_up();
+                        remove_rules().await;
+                    }
                     Some(arrival) = arrivals.recv() => drop(arrival.admitted.send(())),
                 }
                 // The first policy loads all pods.
@@ -138,14 +158,7 @@ impl Enforcer {
             }
         }
         self.shared.known.notify_waiters();
-        match spawn_blocking(exec::remove).await {
-            Ok(Ok(true)) => tracing::info!("no network policies remain, removed their rules"),
-            Ok(Ok(false)) | Err(_) => {}
-            Ok(Err(error)) => tracing::warn!(
-                %error,
-                "failed to remove the rules of the last network policy; run: nft delete table ip skiff-policy"
-            ),
-        }
+        remove_rules().await;
     }
 
     /// Until the last policy has gone.
@@ -256,6 +269,8 @@ impl Enforcer {
 struct Kernel {
     node: String,
     plans: Vec<(Family, Option<Plan>)>,
+    /// Of each table, after it was loaded.
+    fingerprints: HashMap<Family, Fingerprint>,
     session: Session,
 }
 
@@ -268,7 +283,12 @@ enum Step {
 impl Kernel {
     fn new(node: &str, families: &[Family]) -> Kernel {
         let plans = families.iter().map(|family| (*family, None)).collect();
-        Kernel { node: node.to_owned(), plans, session: Session::default() }
+        Kernel {
+            node: node.to_owned(),
+            plans,
+            fingerprints: HashMap::new(),
+            session: Session::default(),
+        }
     }
 
     fn start_over(&mut self) {
@@ -292,7 +312,10 @@ impl Kernel {
             match step {
                 Step::Change(changes) if changes.is_empty() => continue,
                 Step::Change(changes) => exec::write(&mut self.session, *family, &changes)?,
-                Step::Load => exec::load(plan)?,
+                Step::Load => {
+                    exec::load(plan)?;
+                    self.fingerprints.insert(*family, exec::fingerprint(*family)?);
+                }
             }
             written = true;
         }
@@ -322,11 +345,11 @@ impl Kernel {
 
     fn verify(&mut self) -> Result<bool, ProxyError> {
         let mut intact = true;
-        for (_, plan) in &mut self.plans {
-            if let Some(written) = plan
-                && !exec::is_intact(written)?
-            {
-                tracing::warn!("another program removed network policy rules, restoring them");
+        for (family, plan) in &mut self.plans {
+            let Some(written) = plan else { continue };
+            let is_altered = self.fingerprints.get(family) != Some(&exec::fingerprint(*family)?);
+            if is_altered || !exec::is_intact(written)? {
+                tracing::warn!("another program changed network policy rules, restoring them");
                 *plan = None;
                 intact = false;
             }

@@ -1,7 +1,9 @@
 //! The connections that policies have dropped. The kernel keeps them in a set, so a drop costs this
 //! process nothing. The set is emptied whenever the rules change. Pure.
 
+use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use skiff_proto::model::{ConnectionEnd, DroppedConnection};
 
@@ -24,6 +26,38 @@ const MAX_ENTRIES: usize = 16384;
 const BUDGET: &str = "limit rate 4/minute burst 16 packets";
 /// The latest entries of one source that are reported.
 const MAX_PER_SOURCE: usize = 16;
+/// A node has the rules for a pod of another node within this time after it has learned the pod's address.
+const RULES_DELAY: Duration = Duration::from_millis(500);
+
+/// When this node learned the addresses of pods on other nodes, for as long as a drop is kept.
+#[derive(Debug, Default)]
+pub struct NewAddresses(VecDeque<(IpAddr, Instant)>);
+
+impl NewAddresses {
+    pub fn insert(&mut self, address: IpAddr, now: Instant) {
+        let is_old = |(_, at): &mut (IpAddr, Instant)| (now - *at).as_secs() > MAX_AGE_SECONDS;
+        while self.0.pop_front_if(is_old).is_some() {}
+        if self.0.len() == MAX_ENTRIES {
+            self.0.pop_front();
+        }
+        self.0.push_back((address, now));
+    }
+
+    /// Removes the entries whose last packet was dropped before this node knew one of its pods, which has ended since.
+    /// The policies may have allowed that pod, and a client that they deny would have tried again later.
+    pub fn remove_early(&self, cluster: &Cluster, entries: &mut Vec<Expiring>, now: Instant) {
+        let learned: HashMap<IpAddr, Instant> = self.0.iter().copied().collect();
+        entries.retain(|entry| {
+            let age = Duration::from_secs(MAX_AGE_SECONDS).saturating_sub(entry.remaining);
+            let was_early = |address: IpAddr| {
+                cluster.pod_at(address).is_none()
+                    && learned.get(&address).is_some_and(|at| age + RULES_DELAY > now - *at)
+            };
+            !connection(&entry.key)
+                .is_some_and(|to| was_early(to.source) || was_early(to.destination))
+        });
+    }
+}
 
 fn key(family: Family) -> String {
     format!("{0} saddr . {0} daddr . meta l4proto . th dport", family.nft())
@@ -77,7 +111,7 @@ pub fn explain(
     now: i64,
 ) -> Vec<DroppedConnection> {
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.remaining));
-    let mut counts = std::collections::HashMap::<IpAddr, usize>::new();
+    let mut counts = HashMap::<IpAddr, usize>::new();
     let explain = |entry: Expiring| {
         let connection = connection(&entry.key)?;
         let age_seconds = MAX_AGE_SECONDS.saturating_sub(entry.remaining.as_secs());
@@ -118,4 +152,28 @@ pub fn explain(
         })
     };
     entries.into_iter().filter_map(explain).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_drop_from_before_a_pod_was_known_is_omitted() {
+        let learned = Instant::now();
+        let mut addresses = NewAddresses::default();
+        addresses.insert([10, 42, 1, 5].into(), learned);
+        let entry = |source: u8, age_seconds: u64| Expiring {
+            key: vec![10, 42, 1, source, 10, 42, 0, 2, 6, 0, 0, 0, 0, 80, 0, 0],
+            remaining: Duration::from_secs(MAX_AGE_SECONDS - age_seconds),
+            packets: age_seconds,
+        };
+        let mut entries = vec![entry(5, 60), entry(5, 59), entry(6, 61)];
+        addresses.remove_early(
+            &Cluster::default(),
+            &mut entries,
+            learned + Duration::from_secs(60),
+        );
+        assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.packets)), [59, 61]);
+    }
 }

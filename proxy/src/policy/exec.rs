@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use skiff_host::nftables::Fingerprint;
+
 use super::element::Element;
 use super::plan::{Changes, Plan};
 use super::rules::{Rules, TABLE};
@@ -41,6 +43,10 @@ fn by_set<'a>(elements: impl IntoIterator<Item = &'a Element>) -> BTreeMap<Strin
         sets.entry(element.set()).or_default().insert(element.raw());
     }
     sets
+}
+
+pub fn fingerprint(family: Family) -> Result<Fingerprint, ProxyError> {
+    exec::fingerprint(family, TABLE)
 }
 
 /// Whether the kernel has what the plan says.

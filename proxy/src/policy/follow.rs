@@ -1,8 +1,9 @@
 //! Watches that feed the cluster's state. Only what rules need is kept of an object, and not its JSON: an agent has all
 //! pods of the cluster here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 use skiff_client::api::{Api, ListOptions, Target, WatchEvent};
@@ -15,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::builtin::{self, IngressNode};
 use super::cluster::Cluster;
+use super::drops::NewAddresses;
+use super::guards::Baseline;
 use super::model::{Pod, Policy};
 
 /// What is known, and what of it is not written yet.
@@ -34,6 +37,9 @@ pub struct State {
     pub new_sandboxes: BTreeSet<String>,
     /// Why an interface has no guard.
     pub guard_error: Option<String>,
+    /// By sandbox.
+    pub guard_baselines: HashMap<String, Baseline>,
+    pub new_addresses: NewAddresses,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +93,7 @@ pub const NAMESPACES: Followed = Followed {
 
 pub const ROUTING_NAMESPACES: Followed = Followed {
     resource: || resource::NAMESPACES,
-    label: Some(("skiff.dev/pod-routing", "allowed")),
+    label: Some(model::POD_ROUTING_LABEL),
     known: |state| state.routing_namespaces.iter().map(|name| ObjectKey::new("", name)).collect(),
     take: |state, key, object| {
         match object {
@@ -165,7 +171,13 @@ fn take_namespace(state: &mut State, key: &ObjectKey, object: Option<&Object>) -
 fn take_pod(state: &mut State, key: &ObjectKey, object: Option<&Object>) -> Read {
     let pod = object.map(|object| object.parse::<model::Pod>()).transpose();
     let pod = pod.map_err(|error| error.to_string())?;
-    let changed = state.cluster.set_pod(key.clone(), pod.as_ref().and_then(Pod::read));
+    let pod = pod.as_ref().and_then(Pod::read);
+    for &address in pod.iter().flat_map(|pod| &pod.ips) {
+        if state.is_known && state.cluster.pod_at(address).is_none_or(|(owner, _)| owner != key) {
+            state.new_addresses.insert(address, Instant::now());
+        }
+    }
+    let changed = state.cluster.set_pod(key.clone(), pod);
     state.pods_changed.extend(changed);
     Ok(())
 }

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::BoxFuture;
-use skiff_proto::model::DroppedConnection;
+use skiff_proto::model::{DroppedConnection, FilteredPod};
 use skiff_proto::{ObjectKey, Timestamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -17,10 +17,10 @@ use super::guards::Request;
 use super::model::Interface;
 use super::rules::TABLE;
 use super::verdict::{Connection, decide};
-use super::{builtin, drops};
+use super::{builtin, drops, guards};
 use crate::backend::RelayPolicy;
 use crate::backend::nftables::exec;
-use crate::error::ProxyError;
+use crate::error::{ProxyError, kernel};
 use crate::model::Protocol;
 use crate::model::settings::Family;
 
@@ -74,9 +74,26 @@ impl Gate {
             return Ok(Vec::new());
         }
         let read = |family| exec::expiring(family, TABLE, drops::DROPS);
-        let entries = [read(Family::Ipv4)?, read(Family::Ipv6)?].concat();
+        let mut entries = [read(Family::Ipv4)?, read(Family::Ipv6)?].concat();
         let now = Timestamp::seconds(SystemTime::now()).unix();
-        Ok(drops::explain(&self.shared.state().cluster, entries, namespace, now))
+        let state = self.shared.state();
+        state.new_addresses.remove_early(&state.cluster, &mut entries, Instant::now());
+        Ok(drops::explain(&state.cluster, entries, namespace, now))
+    }
+
+    /// The pods of the namespace, or of any if it is empty, whose packets the source address check has dropped. Blocking.
+    pub fn filtered(&self, namespace: &str) -> Result<Vec<FilteredPod>, ProxyError> {
+        let drops =
+            skiff_cni::guard::drops().map_err(kernel("read the filters on pod interfaces"))?;
+        let mut pods = guards::filtered(&self.shared.state(), &drops);
+        pods.retain(|pod| namespace.is_empty() || pod.namespace == namespace);
+        Ok(pods)
+    }
+
+    /// True if another node may enforce a policy that depends on the address of a pod of this node.
+    pub fn has_remote_policies(&self) -> bool {
+        let cluster = &self.shared.state().cluster;
+        !cluster.policies.is_empty() && cluster.has_remote_pods()
     }
 
     /// Why the rules cannot be written.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use skiff_cni::guard::{self, Guard, GuardError};
 use skiff_host::netlink::{Socket, messages, protocols, subscribe};
+use skiff_proto::model::FilteredPod;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, spawn_blocking};
@@ -28,6 +29,27 @@ struct Written {
     guard: Option<Guard>,
     /// The index of the host's end.
     link: Result<Option<u32>, GuardError>,
+}
+
+/// The counter of an interface's dropped packets when its guard was written.
+#[derive(Debug, Clone, Copy)]
+pub struct Baseline {
+    link: u32,
+    drops: u32,
+}
+
+/// The pods whose guards have dropped packets since they were written. `drops` has the current counters.
+pub(super) fn filtered(state: &State, drops: &HashMap<u32, u32>) -> Vec<FilteredPod> {
+    let count = |interface: &Interface| {
+        let baseline = state.guard_baselines.get(&interface.sandbox)?;
+        let packets = drops.get(&baseline.link)?.wrapping_sub(baseline.drops);
+        (packets > 0).then(|| FilteredPod {
+            namespace: interface.pod.namespace.clone(),
+            pod: interface.pod.name.clone(),
+            packets: packets.into(),
+        })
+    };
+    state.cluster.interfaces().filter_map(count).collect()
 }
 
 /// `None` for a pod that may route.
@@ -95,6 +117,7 @@ impl Guards<'_> {
                 .collect()
         };
         self.written.retain(|sandbox, written| wanted.get(sandbox) == Some(&written.guard));
+        self.shared.state().guard_baselines.retain(|sandbox, _| self.written.contains_key(sandbox));
         wanted.retain(|sandbox, _| !self.written.contains_key(sandbox));
         for (sandbox, guard) in wanted {
             self.write(sandbox, guard).await?;
@@ -103,11 +126,17 @@ impl Guards<'_> {
     }
 
     async fn write(&mut self, sandbox: String, guard: Option<Guard>) -> Result<(), JoinError> {
-        let (sandbox, written) = spawn_blocking(move || {
+        let (sandbox, written, baseline) = spawn_blocking(move || {
             let link = guard::set(&sandbox, guard.as_ref());
-            (sandbox, Written { guard, link })
+            let guarded = link.as_ref().ok().copied().flatten().filter(|_| guard.is_some());
+            let baseline = guarded
+                .and_then(|link| Some(Baseline { link, drops: *guard::drops().ok()?.get(&link)? }));
+            (sandbox, Written { guard, link }, baseline)
         })
         .await?;
+        let baselines = &mut self.shared.state().guard_baselines;
+        baselines.remove(&sandbox);
+        baselines.extend(baseline.map(|baseline| (sandbox.clone(), baseline)));
         self.written.insert(sandbox, written);
         Ok(())
     }

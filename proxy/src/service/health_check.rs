@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::listeners::{Listeners, Port};
 use crate::model::ServiceInfo;
 use crate::model::mode::Mode;
-use crate::model::status::Source;
+use crate::model::status::{Source, Status};
 use crate::model::table::HealthChecks;
 
 /// Before a port that somebody else has is tried again.
@@ -49,6 +49,7 @@ type Handler = Arc<dyn Fn(&str) -> Response<String> + Send + Sync>;
 
 pub struct HealthCheckServer {
     listeners: Listeners,
+    status: Status,
     recorder: Recorder,
     services: Arc<Cache<ServiceInfo>>,
     /// Whether the rules are as they should be.
@@ -71,18 +72,20 @@ impl Drop for Open {
 impl HealthCheckServer {
     pub fn new(
         listeners: Listeners,
+        status: Status,
         recorder: Recorder,
         services: Arc<Cache<ServiceInfo>>,
     ) -> HealthCheckServer {
         let healthy = watch::Sender::default();
-        HealthCheckServer { listeners, recorder, services, healthy, open: HashMap::new() }
+        HealthCheckServer { listeners, status, recorder, services, healthy, open: HashMap::new() }
     }
 
     /// Serves the node's health and metrics until the result is dropped. Services work without
     /// these ports, so one that is in use is only logged.
     pub fn serve_node(&self, config: &Config, mode: Mode, node: &Arc<NodeHealth>) -> JoinSet<()> {
         let (healthy, status) = (self.healthy.subscribe(), config.status.clone());
-        let is_healthy = move || *healthy.borrow() && !status.has_problem(Source::Rules);
+        let is_healthy =
+            move || *healthy.borrow() && !status.has_problem(Source::Rules) && !status.is_stale();
         let (health, metrics) = (node.clone(), node.clone());
         let health: Handler = Arc::new(move |path| health.health(path, is_healthy()));
         let metrics: Handler = Arc::new(move |path| metrics.metrics(path, mode));
@@ -116,7 +119,8 @@ impl HealthCheckServer {
                 continue;
             }
             let (endpoints, healthy) = (AtomicUsize::new(endpoints), self.healthy.subscribe());
-            let check = Arc::new(Check { service, endpoints, healthy });
+            let check =
+                Arc::new(Check { service, endpoints, healthy, status: self.status.clone() });
             let (listeners, served) = (self.listeners.clone(), check.clone());
             let open = move || listen(&listeners, port, &served);
             // The first attempt must not wait: the predecessor's sockets are closed once the proxy is ready.
@@ -143,11 +147,13 @@ struct Check {
     service: ObjectKey,
     endpoints: AtomicUsize,
     healthy: watch::Receiver<bool>,
+    status: Status,
 }
 
 impl Check {
     fn answer(&self) -> Response<String> {
-        let (endpoints, healthy) = (self.endpoints.load(Ordering::Relaxed), *self.healthy.borrow());
+        let endpoints = self.endpoints.load(Ordering::Relaxed);
+        let healthy = *self.healthy.borrow() && !self.status.is_stale();
         let ObjectKey { namespace, name } = &self.service;
         let body = format!(
             "{{\n\t\"service\": {{\n\t\t\"namespace\": \"{namespace}\",\n\t\t\"name\": \"{name}\"\n\t}},\n\
@@ -262,6 +268,7 @@ mod tests {
             service: ObjectKey::new("shop", "web"),
             endpoints: AtomicUsize::new(endpoints),
             healthy: watch::channel(healthy).1,
+            status: Status::default(),
         };
         for (endpoints, healthy, status) in [(2, true, "200"), (0, true, "503"), (2, false, "503")]
         {

@@ -109,11 +109,20 @@ impl Writer {
     }
 
     /// Looks whether the rules are still as written; false when they have to be written again.
-    pub fn verify(&mut self) -> Result<bool, ProxyError> {
+    /// `after_notification` also removes the rules of other modes, which saved rules may have brought back.
+    pub fn verify(&mut self, after_notification: bool) -> Result<bool, ProxyError> {
         let intact = self.backend.verify()?;
         if !intact {
-            tracing::warn!("another program removed Service rules, restoring them");
+            tracing::warn!("another program changed Service rules, restoring them");
             self.may_have_leaked = true;
+            // Flows may have gone to the endpoints of outdated rules.
+            self.retired.udp_changed = true;
+        }
+        if after_notification {
+            self.is_alone = false;
+            if intact {
+                self.take_over();
+            }
         }
         Ok(intact)
     }

@@ -66,6 +66,10 @@ impl Network for Guarded {
         })
     }
 
+    fn peers_need_addresses(&self) -> bool {
+        self.gate.as_ref().is_some_and(Gate::has_remote_policies)
+    }
+
     async fn set_up(
         &self,
         pod: &PodRef,

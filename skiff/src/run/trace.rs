@@ -58,8 +58,12 @@ fn connections(
         responses: inspector.responses(namespace),
         ..Records::default()
     };
-    match gate.map_or(Ok(Vec::new()), |gate| gate.drops(namespace)) {
-        Ok(drops) => records.drops = drops,
+    let Some(gate) = gate else { return records };
+    match gate.drops(namespace).and_then(|drops| Ok((drops, gate.filtered(namespace)?))) {
+        Ok((drops, filtered)) => {
+            records.drops = drops;
+            records.filtered = filtered;
+        }
         Err(error) => {
             let message = error.to_string();
             records.unavailable.push(UnavailableNode { message, ..Default::default() });

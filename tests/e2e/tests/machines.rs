@@ -9,6 +9,7 @@ mod address;
 mod authority;
 mod connections;
 mod disaster;
+mod dropped_packets;
 mod encryption;
 mod expiry;
 mod faults;

@@ -58,6 +58,7 @@ mod released;
 mod resize;
 mod restart;
 mod runtime_faults;
+mod saved_rules;
 mod simulate;
 mod snapshot;
 mod soak;

@@ -153,3 +153,37 @@ fn the_ingress_and_the_relay_share_port_80() {
     cluster.wait_ready();
     target.check().expect("the ingress listens too");
 }
+
+#[test]
+fn a_stopped_node_fails_the_checks_of_load_balancers_and_its_ports_are_freed() {
+    let (mut cluster, target) = start("stale", &["--keep-serving"]);
+    cluster.apply(&format!(
+        "{{apiVersion: v1, kind: Service, metadata: {{name: near}}, spec: {{type: LoadBalancer,
+  externalTrafficPolicy: Local, healthCheckNodePort: 30256, ports: [{{port: 81}}]}}}}
+---
+{{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {{name: near, labels: {{kubernetes.io/service-name: near}}}},
+  addressType: IPv4, ports: [{{name: '', port: 1}}], endpoints: [{{addresses: [{}], nodeName: node-1}}]}}",
+        target.address
+    ));
+    let wait_status = |cluster: &Cluster, wanted: &str| {
+        for port in [10256, 30256] {
+            let url = format!("http://{}:{port}/healthz", target.address);
+            let flags =
+                ["-s", "--noproxy", "*", "-m", "5", "-o", "/dev/null", "-w", "%{http_code}"];
+            eventually(&format!("{wanted} from {url}"), TIMEOUT, || {
+                let done = cluster.host.run("curl", &[&flags[..], &[&url]].concat());
+                if done.stdout == wanted.as_bytes() { Ok(()) } else { Err(format!("{done:?}")) }
+            });
+        }
+    };
+    wait_status(&cluster, "200");
+    wait_rules(&cluster);
+    cluster.stop_server();
+    wait_status(&cluster, "503");
+    target.check().expect("the ingress and DNS still work");
+    // However the process ends from now on, clients stop waiting for it.
+    let sets = cluster.host.run("nft", &["list", "sets", "inet"]).stdout;
+    assert!(String::from_utf8_lossy(&sets).contains("ipv4 timeout 5m expires"));
+    cluster.start_server();
+    wait_status(&cluster, "200");
+}

@@ -134,3 +134,12 @@ fn scheduling_fix(reason: Unschedulable, new_agent: Option<&str>) -> Option<Stri
         Unschedulable::NoClusterDns => return None,
     })
 }
+
+/// The command that exempts a namespace from the source address check.
+pub fn allow_pod_routing(namespace: &str) -> String {
+    let (key, value) = skiff_proto::model::POD_ROUTING_LABEL;
+    skiff_command::client("", "label namespace")
+        .arg(namespace)
+        .arg(format!("{key}={value}"))
+        .to_string()
+}

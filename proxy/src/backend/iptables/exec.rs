@@ -1,5 +1,6 @@
 //! Runs iptables. Blocking: the driver calls it on a thread for that.
 
+use skiff_host::iptables::has_legacy_tables;
 use skiff_host::netfilter::Connection;
 use skiff_host::netlink::attribute;
 use skiff_host::nftables::GET_CHAIN;
@@ -62,12 +63,7 @@ pub fn saved_rule(line: &str) -> Option<(u64, &str, &str)> {
 /// Whether there may be chains of ours, asked without running a program: the kernel lists its chains, and the legacy
 /// variant its tables.
 pub fn may_have_chains() -> bool {
-    // Not /proc/net, which shows the namespace of the process' first thread.
-    let legacy = |file| {
-        std::fs::read_to_string(format!("/proc/thread-self/net/{file}"))
-            .is_ok_and(|tables| !tables.is_empty())
-    };
-    if legacy("ip_tables_names") || legacy("ip6_tables_names") {
+    if has_legacy_tables() {
         return true;
     }
     let mut found = false;

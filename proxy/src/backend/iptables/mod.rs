@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use crate::backend::{Backend, LeftOut, Wanted, Written};
 use crate::error::ProxyError;
-use crate::kernel::monitor::Announcement;
 use crate::model::counters::Traffic;
 use crate::model::mode::Mode;
 use crate::model::settings::{Family, Settings};
@@ -108,8 +107,8 @@ impl Backend for Iptables {
         self.families.iter_mut().for_each(|family| family.written = None);
     }
 
-    fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
-        self.is_announced.then_some(announce::concerns_services)
+    fn is_announced(&self) -> bool {
+        self.is_announced
     }
 
     /// The legacy variant has tables of its own, of which the kernel announces nothing.

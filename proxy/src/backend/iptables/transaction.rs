@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use skiff_host::iptables::ChainDigest;
+
 use crate::backend::iptables::render::{
     Chains, EXTERNAL, FIREWALL, FORWARD, HAIRPIN, JUMPS, Jump, NODEPORTS, POSTROUTING, REJECT,
     Rendered, SERVICES,
@@ -35,8 +37,9 @@ pub fn is_pod_network(chain: &str) -> bool {
 /// A chain as it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
+    /// Of its text.
     digest: u64,
-    rules: usize,
+    content: ChainDigest,
 }
 
 /// What the kernel should have since the last transaction.
@@ -48,8 +51,8 @@ pub struct State {
 /// What the kernel has, as `iptables-save` tells.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// Our chains, by table, with the number of their rules.
-    chains: BTreeMap<(&'static str, String), usize>,
+    /// Our chains, by table.
+    chains: BTreeMap<(&'static str, String), ChainDigest>,
     /// Rules elsewhere that lead to a chain of ours: table, and the rule with its `-A BASE`.
     jumps: Vec<(&'static str, String)>,
 }
@@ -61,7 +64,7 @@ impl State {
             for (name, rules) in of_table {
                 let mut hasher = DefaultHasher::new();
                 rules.hash(&mut hasher);
-                let written = Written { digest: hasher.finish(), rules: rules.len() };
+                let written = Written { digest: hasher.finish(), content: ChainDigest::of(rules) };
                 chains.insert((table, name.clone()), written);
             }
         }
@@ -81,13 +84,13 @@ impl Observed {
             let Some(table) = table else { continue };
             if let Some(chain) = line.strip_prefix(':').and_then(|rest| rest.split(' ').next()) {
                 if is_ours(chain) {
-                    observed.chains.insert((table, chain.to_owned()), 0);
+                    observed.chains.insert((table, chain.to_owned()), ChainDigest::default());
                 }
             } else if let Some(chain) =
                 line.strip_prefix("-A ").and_then(|rest| rest.split(' ').next())
             {
-                if let Some(rules) = observed.chains.get_mut(&(table, chain.to_owned())) {
-                    *rules += 1;
+                if let Some(content) = observed.chains.get_mut(&(table, chain.to_owned())) {
+                    content.append(line);
                 } else if target(line).is_some_and(is_ours) {
                     observed.jumps.push((table, line.to_owned()));
                 }
@@ -101,14 +104,13 @@ impl Observed {
         self.chains.is_empty() && self.jumps.is_empty()
     }
 
-    /// Whether the kernel still has what was written: every chain with its number of rules, and one jump each. Who
-    /// edits a rule of ours by hand in place is not seen; who flushes or restores is.
+    /// True if the kernel has exactly the chains that were written, with the same rules, and each jump once.
     pub fn holds(&self, state: &State) -> bool {
         let chains = self.chains.len() == state.chains.len()
             && state
                 .chains
                 .iter()
-                .all(|(key, written)| self.chains.get(key) == Some(&written.rules));
+                .all(|(key, written)| self.chains.get(key) == Some(&written.content));
         chains && self.jumps.len() == JUMPS.len() && JUMPS.iter().all(|jump| self.has(jump))
     }
 
@@ -116,7 +118,7 @@ impl Observed {
         self.jumps.iter().any(|(table, rule)| {
             *table == jump.table
                 && base(rule) == Some(jump.base)
-                && target(rule) == Some(jump.target)
+                && ChainDigest::of([rule]) == ChainDigest::of([jump.rule()])
         })
     }
 }

@@ -23,7 +23,6 @@ use crate::backend::nftables::ruleset::Balancing;
 use crate::backend::{Backend, LeftOut, Wanted, Written};
 use crate::error::ProxyError;
 use crate::kernel::addresses::{self, ServiceAddresses};
-use crate::kernel::monitor::Announcement;
 use crate::model::Protocol;
 use crate::model::counters::{Owners, Traffic};
 use crate::model::mode::{Mode, Scheduler};
@@ -181,10 +180,6 @@ impl Backend for Ipvs {
     fn start_over(&mut self) {
         self.rules.start_over();
         self.there = None;
-    }
-
-    fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
-        self.rules.concerns()
     }
 
     fn look_again(&self) -> Option<Duration> {

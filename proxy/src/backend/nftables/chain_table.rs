@@ -1,5 +1,6 @@
 //! A table with a single chain, which is replaced as a whole.
 
+use skiff_host::nftables::Fingerprint;
 use skiff_proto::fnv;
 
 use super::exec;
@@ -12,11 +13,15 @@ pub struct ChainTable {
     name: &'static str,
     /// `None` if the kernel's state is unknown.
     written: Option<[(Family, Chain); 2]>,
+    /// Of each family's table, after the last write.
+    fingerprints: Vec<Fingerprint>,
+    /// Another program has changed the rules, whatever the table's comment says.
+    is_altered: bool,
 }
 
 impl ChainTable {
     pub fn new(name: &'static str) -> Self {
-        Self { name, written: None }
+        Self { name, written: None, fingerprints: Vec::new(), is_altered: false }
     }
 
     /// Returns true if it changed the kernel's rules.
@@ -28,7 +33,7 @@ impl ChainTable {
         self.written = None;
         let mut changed = false;
         for (family, chain) in &chains {
-            if self.is_in_kernel(*family, chain)? {
+            if !self.is_altered && self.is_in_kernel(*family, chain)? {
                 continue;
             }
             changed = true;
@@ -37,6 +42,8 @@ impl ChainTable {
                 false => exec::load(&self.script(*family, chain))?,
             }
         }
+        self.fingerprints = self.read_fingerprints()?;
+        self.is_altered = false;
         self.written = Some(chains);
         Ok(changed)
     }
@@ -44,6 +51,10 @@ impl ChainTable {
     /// Returns false if the next `write` has to restore the rules.
     pub fn verify(&mut self) -> Result<bool, ProxyError> {
         let Some(chains) = self.written.take() else { return Ok(true) };
+        self.is_altered = self.read_fingerprints()? != self.fingerprints;
+        if self.is_altered {
+            return Ok(false);
+        }
         for (family, chain) in &chains {
             if !self.is_in_kernel(*family, chain)? {
                 return Ok(false);
@@ -56,6 +67,13 @@ impl ChainTable {
     /// Returns true if there was a table.
     pub fn remove(self) -> Result<bool, ProxyError> {
         Ok(exec::remove(Family::Ipv4, self.name)? | exec::remove(Family::Ipv6, self.name)?)
+    }
+
+    fn read_fingerprints(&self) -> Result<Vec<Fingerprint>, ProxyError> {
+        [Family::Ipv4, Family::Ipv6]
+            .iter()
+            .map(|family| exec::fingerprint(*family, self.name))
+            .collect()
     }
 
     fn script(&self, family: Family, chain: &Chain) -> String {

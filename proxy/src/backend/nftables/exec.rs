@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 use skiff_host::netfilter::Connection;
 use skiff_host::netlink::{attribute, ignore};
 use skiff_host::nftables::{
-    GET_CHAIN, GET_ELEMENTS, GET_RULE, GET_TABLE, SUBSYSTEM, read_text, table_name,
+    Fingerprint, GET_CHAIN, GET_ELEMENTS, GET_RULE, GET_TABLE, SUBSYSTEM, read_text, table_name,
 };
 use skiff_host::program::{Program, ProgramError};
 
@@ -138,6 +138,10 @@ pub fn observe(family: Family, table: &str) -> Result<Observed, ProxyError> {
     });
     rules.map_err(&failed)?;
     Ok(observed)
+}
+
+pub fn fingerprint(family: Family, table: &str) -> Result<Fingerprint, ProxyError> {
+    Fingerprint::read(family.number(), table).map_err(kernel("list nftables rules"))
 }
 
 /// Every message about a table, or what is in it, begins with the table's name.

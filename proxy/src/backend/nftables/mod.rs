@@ -26,6 +26,7 @@ pub mod wire;
 
 use std::collections::BTreeSet;
 
+use skiff_host::nftables::Fingerprint;
 use skiff_proto::ObjectKey;
 
 use crate::backend::{Backend, Wanted, Written};
@@ -52,6 +53,8 @@ struct OfFamily {
     /// The plan has every Service.
     is_complete: bool,
     written: Option<InKernel>,
+    /// Another program has changed the rules, whatever the table's comment says.
+    is_altered: bool,
     session: Session,
 }
 
@@ -59,6 +62,7 @@ struct OfFamily {
 struct InKernel {
     /// For how long clients can be remembered: each takes a chain.
     seconds: BTreeSet<u32>,
+    fingerprint: Fingerprint,
 }
 
 /// Says what speaks against this mode on this host, if anything does.
@@ -84,8 +88,14 @@ impl Nftables {
         for settings in settings {
             let ruleset = Ruleset::new(&settings, balancing);
             let plan = Plan::new(settings, balancing);
-            let session = Session::default();
-            families.push(OfFamily { ruleset, plan, is_complete: false, written: None, session });
+            families.push(OfFamily {
+                ruleset,
+                plan,
+                is_complete: false,
+                written: None,
+                is_altered: false,
+                session: Session::default(),
+            });
         }
         Ok(Nftables { families, service_cidrs: ChainTable::new(service_cidrs::TABLE) })
     }
@@ -111,7 +121,10 @@ impl Backend for Nftables {
     fn verify(&mut self) -> Result<bool, ProxyError> {
         let mut intact = self.service_cidrs.verify()?;
         for family in &mut self.families {
-            if family.written.is_some() && !family.is_intact()? {
+            let Some(written) = &family.written else { continue };
+            family.is_altered =
+                exec::fingerprint(family.plan.settings.family, TABLE)? != written.fingerprint;
+            if family.is_altered || !family.is_intact()? {
                 family.written = None;
                 intact = false;
             }
@@ -154,14 +167,10 @@ impl Backend for Nftables {
             family.written = None;
         }
     }
-
-    fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
-        Some(concerns)
-    }
 }
 
 /// Whether an announcement is about our table or anything in it.
-fn concerns(announced: &Announcement) -> bool {
+pub(super) fn concerns(announced: &Announcement) -> bool {
     exec::is_about(announced, TABLE) || service_cidrs::concerns(announced)
 }
 
@@ -191,6 +200,7 @@ impl OfFamily {
         for seconds in &wanted - &there.seconds {
             exec::load(&script(family, &remembering(family, seconds)))?;
             there.seconds.insert(seconds);
+            there.fingerprint = exec::fingerprint(family, TABLE)?;
         }
         self.session.write(family, exec::operations(changes))?;
         if may_lose_clients(changes, &self.plan) {
@@ -204,16 +214,23 @@ impl OfFamily {
         let family = self.plan.settings.family;
         let mut observed = exec::observe(family, TABLE)?;
         let mut changed = false;
-        // Another release's table is serving traffic, which an empty one would reject.
-        if !observed.comment.is_empty() && observed.comment != self.ruleset.digest() {
-            if let Some(Err(error)) = self.filled_script().map(|script| exec::load(&script)) {
-                tracing::warn!(%error, "cannot replace the Service rules in one transaction");
+        // Another release's table, or one from saved rules, is serving traffic, which an empty one would reject.
+        if !observed.comment.is_empty()
+            && (self.is_altered || observed.comment != self.ruleset.digest())
+        {
+            match self.filled_script().map(|script| exec::load(&script)) {
+                Some(Ok(())) => self.is_altered = false,
+                Some(Err(error)) => {
+                    tracing::warn!(%error, "cannot replace the Service rules in one transaction");
+                }
+                None => {}
             }
             (observed, changed) = (exec::observe(family, TABLE)?, true);
         }
-        let rules_are_there = self.ruleset.is_in(&observed);
+        let rules_are_there = !self.is_altered && self.ruleset.is_in(&observed);
         if !rules_are_there {
             exec::load(&self.ruleset.to_string())?;
+            self.is_altered = false;
             changed = true;
         }
         let seconds = remembered_seconds(self.plan.elements().map(|(_, value)| value));
@@ -233,7 +250,7 @@ impl OfFamily {
         changed |= elements > 0;
         tracing::debug!(?family, elements, rules = !rules_are_there, "written");
         self.forget_clients()?;
-        self.written = Some(InKernel { seconds });
+        self.written = Some(InKernel { seconds, fingerprint: exec::fingerprint(family, TABLE)? });
         Ok(changed)
     }
 
@@ -276,7 +293,7 @@ impl OfFamily {
 }
 
 impl Ruleset {
-    /// Whether these rules are there. Who edits one of them by hand in place is not seen; who flushes or restores is.
+    /// Whether these rules are there, judged by the table's comment and the number of rules.
     fn is_in(&self, observed: &Observed) -> bool {
         observed.comment == self.digest()
             && self.chains.iter().all(|chain| is_whole(chain, observed))

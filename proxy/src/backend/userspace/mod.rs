@@ -20,6 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use nix::sys::socket::{
     self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, setsockopt, sockopt,
@@ -47,6 +48,8 @@ use relay::{Limits, Relay, Served};
 const LINK: &str = "lo";
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
+/// How often the addresses on the link are compared with those that were written.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 type At = (Protocol, SocketAddr);
 
@@ -54,6 +57,8 @@ type At = (Protocol, SocketAddr);
 pub struct Userspace {
     settings: Vec<Settings>,
     listeners: BTreeMap<At, Listener>,
+    /// Those on the link after the last write.
+    addresses: BTreeSet<IpAddr>,
     limits: Arc<Limits>,
     sockets: Listeners,
     runtime: Handle,
@@ -83,6 +88,7 @@ impl Userspace {
             guard: nftables.is_ok().then(|| ChainTable::new(guard::TABLE)),
             settings,
             listeners: BTreeMap::new(),
+            addresses: BTreeSet::new(),
             limits: Arc::new(Limits::new(policies)),
             sockets,
             runtime: Handle::current(),
@@ -175,18 +181,22 @@ impl Backend for Userspace {
         for address in gone {
             addresses.remove(address)?;
         }
+        self.addresses = addresses.list()?;
         Ok(written)
     }
 
     fn verify(&mut self) -> Result<bool, ProxyError> {
         let mut tables = self.service_cidrs.iter_mut().chain(&mut self.guard);
-        tables.try_fold(true, |intact, table| Ok(table.verify()? && intact))
+        let has_addresses = addresses()? == self.addresses;
+        tables.try_fold(has_addresses, |intact, table| Ok(table.verify()? && intact))
     }
 
-    fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
-        self.service_cidrs.is_some().then_some(|change| {
-            service_cidrs::concerns(change) || exec::is_about(change, guard::TABLE)
-        })
+    fn look_again(&self) -> Option<Duration> {
+        Some(CHECK_INTERVAL)
+    }
+
+    fn is_announced(&self) -> bool {
+        self.service_cidrs.is_some()
     }
 
     fn traffic(&mut self, table: &Table) -> Result<Traffic, ProxyError> {
@@ -209,6 +219,10 @@ impl Backend for Userspace {
     fn translates(&self) -> bool {
         false
     }
+}
+
+pub(super) fn concerns(change: &Announcement) -> bool {
+    exec::is_about(change, guard::TABLE)
 }
 
 fn warn_of_leaks(error: &ProxyError) {

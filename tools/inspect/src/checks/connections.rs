@@ -4,7 +4,7 @@
 //! a warning, unless something shows that the workload fails because of it.
 
 use serde_json::Value;
-use skiff_proto::model::{DroppedConnection, FailedLookup, Records, RouteResponses};
+use skiff_proto::model::{DroppedConnection, FailedLookup, FilteredPod, Records, RouteResponses};
 use skiff_proto::resource::{NETWORK_POLICIES, NODES, PODS, SERVICES};
 
 use super::logs::complaint;
@@ -40,7 +40,9 @@ pub fn of_pod(facts: Facts<'_>, pod: &Value) -> Vec<Finding> {
             && lookup.name != name(pod)
             && !matches!(&*lookup.name, "metadata" | "metadata.google.internal" | "wpad")
     });
-    let findings = drops.map(|drop| dropped(facts, drop));
+    let filtered = records.filtered.iter().filter(|of| is_own(&of.namespace, &of.pod));
+    let findings = filtered.map(|of| foreign_address(pod, of));
+    let findings = findings.chain(drops.map(|drop| dropped(facts, drop)));
     findings
         .chain(lookups.map(|lookup| unresolved(facts, pod, lookup)))
         .take(MAX_FINDINGS)
@@ -144,6 +146,20 @@ fn dropped(facts: Facts<'_>, drop: &DroppedConnection) -> Finding {
             .fix(format!("Add an {direction} rule that allows them."))
     });
     finding.evidence([seen])
+}
+
+fn foreign_address(pod: &Value, filtered: &FilteredPod) -> Finding {
+    let packets = filtered.packets;
+    let plural = if packets == 1 { "" } else { "s" };
+    Cause::PolicyBlocked
+        .at(pod, "sends or receives packets for an address that is not its own")
+        .evidence([format!(
+            "The node's source address check has dropped {packets} packet{plural} at its interface."
+        )])
+        .fix(format!(
+            "If it routes for other addresses, as a VPN gateway does, an administrator can exempt its namespace: `{}`. The pods there can then impersonate any pod.",
+            crate::advice::allow_pod_routing(namespace(pod))
+        ))
 }
 
 fn unresolved(facts: Facts<'_>, pod: &Value, lookup: &FailedLookup) -> Finding {

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::Api;
-use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus};
+use skiff_proto::model::{ALL_NAMESPACES, NodeTraceSpec, NodeTraceStatus, Records};
 use skiff_proto::{Model, ObjectKey, Resource, Status};
 
 pub use changes::Changes;
@@ -124,6 +124,11 @@ impl Snapshot {
         spec: &NodeTraceSpec,
     ) -> Result<NodeTraceStatus, Status> {
         observe::trace(&*self.api, node, serde_json::json!(spec)).await
+    }
+
+    /// The failed connections of the whole cluster, read anew. `None` if the server keeps no such records.
+    pub(crate) async fn connections(&self) -> Result<Option<Records>, Status> {
+        observe::records(&*self.api, ALL_NAMESPACES, Records::CONNECTIONS).await
     }
 
     pub fn into_objects(self) -> Objects {

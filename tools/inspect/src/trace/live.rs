@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use skiff_proto::model::{NodeTraceSpec, TracedProbe, TracedStep};
+use skiff_proto::model::{FilteredPod, NodeTraceSpec, TracedProbe, TracedStep};
 
 use super::story::{Attempt, Hop, Story, some_of};
-use super::world::World;
+use super::world::{PATIENCE, World};
+use crate::advice::allow_pod_routing;
 
 /// Sends one from where the way begins, and tells of it.
 pub async fn send(world: &World, story: &mut Story) {
@@ -15,6 +16,7 @@ pub async fn send(world: &World, story: &mut Story) {
         return;
     };
     let listeners = listen(world, story, &attempt).await;
+    let filtered_before = filtered(world).await;
     let (probe, mut unknown) = match world.ask(&attempt.node, attempt.spec.clone()).await {
         Ok(status) => (status.probe, status.unknown),
         Err(why) => (None, vec![why]),
@@ -23,13 +25,26 @@ pub async fn send(world: &World, story: &mut Story) {
     match probe {
         Some(mut probe) => {
             probe.steps.extend(there);
-            tell(story, &attempt, probe, unknown);
+            let mut filter = None;
+            if probe.answer == "silent"
+                && let Some((before, after)) = filtered_before.zip(filtered(world).await)
+            {
+                filter = after.into_iter().find(|pod| !before.contains(pod));
+            }
+            tell(story, &attempt, probe, unknown, filter);
         }
         None => {
             let says = format!("not sent: {}", some_of(&unknown));
             story.push(Hop::new("probe", "Probe", says).passing(false));
         }
     }
+}
+
+/// The kernel does not trace the source address check, so its counters show what it has dropped.
+/// `None` if the user may not read them.
+async fn filtered(world: &World) -> Option<Vec<FilteredPod>> {
+    let read = world.snapshot.connections();
+    Some(tokio::time::timeout(PATIENCE, read).await.ok()?.ok()??.filtered)
 }
 
 /// The other nodes that it may come to, each with its listener.
@@ -72,8 +87,14 @@ async fn heard(world: &World, listeners: Listeners, unknown: &mut Vec<String>) -
     steps
 }
 
-/// Pure.
-fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<String>) {
+/// `filter` is a pod whose source address check has dropped packets during the probe. Pure.
+fn tell(
+    story: &mut Story,
+    attempt: &Attempt,
+    probe: TracedProbe,
+    unknown: Vec<String>,
+    filter: Option<FilteredPod>,
+) {
     let sent = &attempt.spec;
     let to = match sent.destination.contains(':') {
         true => format!("[{}]:{}", sent.destination, sent.port),
@@ -97,7 +118,8 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
         .passing(is_answered);
     // A server need not answer what is no question to it.
     let last = probe.steps.last().filter(|last| last.verdict == "drop");
-    let tells_nothing = sent.protocol == "UDP" && probe.answer == "silent" && last.is_none();
+    let tells_nothing =
+        sent.protocol == "UDP" && probe.answer == "silent" && last.is_none() && filter.is_none();
     let known = std::mem::take(&mut story.conclusion);
     story.conclusion = match (story.reached, is_answered) {
         (_, true) if attempt.ends_at_ingress => {
@@ -115,7 +137,13 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
                 Some(TracedStep { node, chain, table, .. }) => {
                     format!("chain {chain} of {table} on node {node} dropped it")
                 }
-                None => format!("no rule dropped it on the path to {by}"),
+                None => match &filter {
+                    Some(FilteredPod { namespace, pod, .. }) => format!(
+                        "the source address check of pod {namespace}/{pod} dropped packets meanwhile. If that pod routes for other addresses, run `{}`",
+                        allow_pod_routing(namespace)
+                    ),
+                    None => format!("no rule dropped it on the path to {by}"),
+                },
             };
             format!(
                 "{} does not reach {}: the probe failed ({outcome}); {why}",
@@ -181,7 +209,7 @@ mod tests {
             TracedProbe { source, answer, micros: 340, endpoint, steps, ..TracedProbe::default() };
         let ends_at_ingress = protocol == "HTTP";
         let sent = Attempt { spec: sent, ends_at_ingress, ..Attempt::default() };
-        tell(&mut story, &sent, probe, Vec::new());
+        tell(&mut story, &sent, probe, Vec::new(), None);
         assert_eq!(format!("{} {}", story.reached, story.conclusion), expect);
     }
 
