@@ -13,6 +13,8 @@ from . import (
     compare,
     console,
     envtest,
+    idle_rules,
+    ingress_address,
     inner_loop,
     jobs,
     local,
@@ -45,7 +47,7 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "names": node.names, "scrape": node.scrape, "volumes": node.volumes, "kubectl": peers.kubectl, "install": peers.install,
     "machines": machines.measure, "console": console.measure, "routes": routes.measure, "etcdctl": peers.etcdctl,
     "cluster": local.measure, "python": python_clients.measure, "why": why.measure, "restarts": restarts.measure, "clone": clone.measure,
-    "inner-loop": inner_loop.measure}
+    "inner-loop": inner_loop.measure, "ingress-address": ingress_address.measure, "idle-rules": idle_rules.measure}
 
 
 def main(verb: str = "all", *arguments: str) -> None:
