@@ -408,8 +408,7 @@ impl Faces {
         }
         if let Some(node) = certificate.as_deref().and_then(User::node)
             && let Some(shown) = request.extensions().get::<Arc<Shown>>().cloned()
-            && let Err(status) =
-                self.core.gate().authenticators.check_node_key(node, &shown.leaf).await
+            && let Err(status) = check_node_key(&self.core, node, &shown).await
         {
             return (refuse(status, grpc), None);
         }
@@ -440,6 +439,18 @@ impl Faces {
         // A successful write has returned its warnings. These are of failures and of other verbs.
         rest::warn(response.headers_mut(), &context.take_warnings());
         (response, running)
+    }
+}
+
+async fn check_node_key(core: &Core, node: &str, shown: &Shown) -> Result<(), Status> {
+    match core.gate().authenticators.check_node_key(node, &shown.leaf).await {
+        Err(status) if status.is(skiff_proto::status::reason::FORBIDDEN) => {
+            let api = core.as_user(User::server());
+            // Boxed, because it is rare and every request holds this future.
+            let readmit = Box::pin(join::replaced::readmit(&*api, core.revoked(), node, shown));
+            if readmit.await? { Ok(()) } else { Err(status) }
+        }
+        checked => checked,
     }
 }
 

@@ -1,14 +1,15 @@
-//! After a restore, a new machine can have the address of a Node that was lost with the old cluster.
+//! After a restore, another machine can have the name or the address of a Node in the snapshot.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde_json::json;
-use skiff_client::{List, ListOptions, Patch, Target, WriteOptions};
+use skiff_client::{Api, List, ListOptions, Patch, Target, WriteOptions};
 use skiff_proto::model::{MACHINE_KEY, Node};
 use skiff_proto::node::predates_restore;
 use skiff_proto::{Status, resource};
 
+use super::revoked::{Revoked, Shown};
 use super::{Config, JoinHandler, node_ips, nodes};
 
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -28,6 +29,24 @@ pub fn silent_nodes(leases: &List, epoch: u64) -> BTreeSet<String> {
     all.filter(|lease| predates_restore(revision(lease.resource_version()), current, epoch))
         .map(|lease| lease.name().to_owned())
         .collect()
+}
+
+/// Binds a Node to the key of the machine that replaced it after the snapshot was taken. The generation of that
+/// machine's certificate proves that the cluster had revoked the earlier one. Returns false for any other machine.
+pub async fn readmit(
+    api: &dyn Api,
+    revoked: &Revoked,
+    node: &str,
+    shown: &Shown,
+) -> Result<bool, Status> {
+    let Some(time) = revoked.lost_before(shown) else { return Ok(false) };
+    let patch = json!({"metadata": {"annotations": {MACHINE_KEY: shown.leaf.key_hash}}});
+    let target = Target::one(&resource::NODES, "", node);
+    api.patch(&target, Patch::Merge(patch.to_string().into()), &WriteOptions::default()).await?;
+    // Last, because the proof is gone afterwards.
+    revoked.repeat(shown, time).await?;
+    tracing::info!(node, "bound the node to the machine that replaced it after the snapshot");
+    Ok(true)
 }
 
 impl JoinHandler {

@@ -124,6 +124,22 @@ impl Revoked {
     /// All that the user has now.
     pub async fn revoke(&self, user: &str) -> Result<(), Status> {
         let (key, value) = self.record(user);
+        self.put(key, value).await
+    }
+
+    /// The time of a revocation that preceded this certificate, if a restore has removed it from the store.
+    pub fn lost_before(&self, shown: &Shown) -> Option<Timestamp> {
+        let known = self.list.borrow().get(&shown.user).copied().unwrap_or(0);
+        let generation = i64::try_from(shown.leaf.generation?).ok()?;
+        Timestamp::from_unix(generation).filter(|_| generation > known)
+    }
+
+    /// Records the revocation that `lost_before` returned.
+    pub async fn repeat(&self, shown: &Shown, time: Timestamp) -> Result<(), Status> {
+        self.put(format!("{PREFIX}{}", shown.user).into(), time.to_string().into()).await
+    }
+
+    async fn put(&self, key: Bytes, value: Bytes) -> Result<(), Status> {
         let put = PutRequest::new(key, value);
         let put = TxnRequest { success: vec![Op::Put(put)], ..TxnRequest::default() };
         self.kv.txn(put).await.map(drop).map_err(error::status)

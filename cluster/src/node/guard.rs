@@ -181,6 +181,11 @@ impl Guard {
                 response = self.exchange(anonymous).await;
             }
         }
+        if let Err(status) = &response
+            && status.code() == tonic::Code::PermissionDenied
+        {
+            tracing::warn!("the server at {address} rejects this machine: {}", status.message());
+        }
         response.map_err(|status| io::Error::other(format!("{address}: {}", status.message())))
     }
 

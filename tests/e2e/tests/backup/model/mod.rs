@@ -122,6 +122,22 @@ fn the_newest_data_is_used_or_named_and_never_erased_early() {
     assert!(effects.len() > 4, "{effects:?}");
 }
 
+#[test]
+fn a_machine_that_replaced_a_node_after_the_snapshot_keeps_its_name() {
+    let mut lab = Lab::start();
+    let (mut world, mut random) = (World::default(), Random::new(0));
+    Event::SaveSnapshot.apply(&mut lab, &mut world, &mut random, &mut []);
+    let name = lab::NAME;
+    lab.sh(&format!(
+        "skiff cluster delete {name} --node agent-1; skiff cluster start {name} --node agent-1"
+    ));
+    let key = r"skiff get node agent-1 -o 'jsonpath={.metadata.annotations.skiff\.io/key}'";
+    let new_key = lab.sh(key);
+    Event::RestoreSnapshot.apply(&mut lab, &mut world, &mut random, &mut []);
+    assert!(!new_key.is_empty());
+    assert_eq!(lab.sh(key), new_key);
+}
+
 mod release_check {
     #[test]
     #[ignore = "long: run ./dev test --release-checks"]
