@@ -9,6 +9,7 @@ pub type Problems = BTreeMap<&'static str, String>;
 pub const COMPONENT_FAILING: &str = "ComponentFailing";
 /// While it holds, new pods that need cluster DNS wait.
 pub const DNS_UNAVAILABLE: &str = "DNSUnavailable";
+pub const PROXY_UNAVAILABLE: &str = "ServiceProxyUnavailable";
 pub const INGRESS_UNAVAILABLE: &str = "IngressUnavailable";
 /// The ingress works, except for a Gateway's port that it cannot open.
 pub const GATEWAY_PORT_UNAVAILABLE: &str = "GatewayPortUnavailable";

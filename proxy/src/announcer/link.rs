@@ -56,7 +56,7 @@ impl Link {
         };
         let missing = || {
             let words = format!(
-                "no interface of this node is on the subnet of {address} or has the address {node}"
+                "no interface of this node that uses ARP or neighbor discovery is on the subnet of {address} or has the address {node}"
             );
             io::Error::new(io::ErrorKind::NotFound, words)
         };

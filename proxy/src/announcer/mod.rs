@@ -107,6 +107,7 @@ pub fn run(
             ask_at: None,
             asked_at: None,
             link_retry: None,
+            is_failing: false,
         };
         let links_changed = Notify::new();
         let networks = async {
@@ -148,6 +149,7 @@ struct Announcer {
     ask_at: Option<Instant>,
     asked_at: Option<Instant>,
     link_retry: Option<Instant>,
+    is_failing: bool,
 }
 
 impl Announcer {
@@ -249,9 +251,12 @@ impl Announcer {
                 Err(error) => failure = Some((addresses[0], error.to_string())),
             }
         }
+        let was_failing = std::mem::replace(&mut self.is_failing, failure.is_some());
         self.link_retry = failure.is_some().then(|| Instant::now() + LINK_RETRY);
         let problem = failure.map(|(address, error)| {
-            tracing::warn!(%address, %error, "this node cannot announce a load balancer address yet");
+            if !was_failing {
+                tracing::warn!(%address, %error, "this node cannot announce a load balancer address yet");
+            }
             format!(
                 "cannot announce the load balancer address {address}: {error}; skiff needs CAP_NET_RAW and a connected Ethernet interface"
             )

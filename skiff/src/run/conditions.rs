@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use skiff_cluster::leadership::Ready;
 use skiff_kit::metrics::{self, Registration};
 use skiff_proto::node::conditions::{
-    DNS_UNAVAILABLE, GATEWAY_PORT_UNAVAILABLE, INGRESS_UNAVAILABLE, POLICY_UNAVAILABLE, Problems,
+    DNS_UNAVAILABLE, GATEWAY_PORT_UNAVAILABLE, INGRESS_UNAVAILABLE, POLICY_UNAVAILABLE,
+    PROXY_UNAVAILABLE, Problems,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -30,7 +31,7 @@ pub const KUBELET: &str = "KubeletUnavailable";
 pub const MANIFESTS: &str = "ManifestsFailing";
 pub const NETWORK_POLICY: &str = POLICY_UNAVAILABLE;
 pub const POD_NETWORK: &str = "PodNetworkUnavailable";
-pub const PROXY: &str = "ServiceProxyUnavailable";
+pub const PROXY: &str = PROXY_UNAVAILABLE;
 pub const SCHEDULER: &str = "SchedulerUnavailable";
 pub const SERVER_NAME: &str = "ServerNameConflict";
 pub const SNAPSHOTS: &str = "SnapshotsFailing";

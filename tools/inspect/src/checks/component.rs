@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skiff_proto::node::conditions::{
     COMPONENT_FAILING, DNS_UNAVAILABLE, GATEWAY_PORT_UNAVAILABLE, INGRESS_UNAVAILABLE,
-    POLICY_UNAVAILABLE,
+    POLICY_UNAVAILABLE, PROXY_UNAVAILABLE,
 };
 use skiff_proto::resource::NODES;
 
@@ -15,7 +15,7 @@ pub const DNS: &str = DNS_UNAVAILABLE;
 pub const GATEWAY_PORT: &str = GATEWAY_PORT_UNAVAILABLE;
 pub const HOST: &str = "HostRequirementsNotMet";
 pub const INGRESS: &str = INGRESS_UNAVAILABLE;
-pub const PROXY: &str = "ServiceProxyUnavailable";
+pub const PROXY: &str = PROXY_UNAVAILABLE;
 pub const SCHEDULER: &str = "SchedulerUnavailable";
 
 /// The conditions of a node that has stopped reporting are out of date.
@@ -34,7 +34,7 @@ fn finding(node: &Value, condition: &Value) -> Finding {
         GATEWAY_PORT => (Cause::IngressDown, "cannot open the port of a Gateway"),
         HOST => (Cause::ComponentDown, "does not meet a host requirement"),
         INGRESS => (Cause::IngressDown, "cannot serve Ingresses and Gateways"),
-        PROXY => (Cause::ComponentDown, "cannot update its Service rules"),
+        PROXY => (Cause::ComponentDown, "has a failing service proxy"),
         _ => (Cause::ComponentDown, "has a failing component"),
     };
     let finding =

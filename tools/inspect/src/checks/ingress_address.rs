@@ -50,7 +50,7 @@ pub fn of_ingress(facts: Facts<'_>, ingress: &Value) -> Option<Finding> {
         facts.checked("the load balancer of the ingress");
         if let Some(address) = ingress_address(facts, ingress) {
             let through = format!("Service {INGRESS_NAMESPACE}/{}", name(balancer));
-            facts.observe(ingress, &format!("Clients reach it at {address}, through {through}."));
+            facts.observe(ingress, &format!("Its address is {address}, from {through}."));
         }
         service::explain(facts.deeper(), balancer)
     });

@@ -440,7 +440,7 @@ fn a_failing_component_is_the_cause_for_the_objects_that_need_it() {
     let (dns, no_dns) =
         (node("DNSUnavailable", "True"), "cannot serve cluster DNS (DNSUnavailable)");
     let proxy = node("ServiceProxyUnavailable", "True");
-    let no_proxy = "cannot update its Service rules (ServiceProxyUnavailable)";
+    let no_proxy = "has a failing service proxy (ServiceProxyUnavailable)";
     let mut pod = unready_pod(json!({}), json!({"ready": true}));
     pod["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
     check_with_node(&pod, dns.clone(), &["cannot resolve names", no_dns]);

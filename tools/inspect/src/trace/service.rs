@@ -62,8 +62,17 @@ pub async fn to_service(
             Some(node) => node.to_owned(),
             None => match world.announcer(&front.address).await {
                 Some(node) => {
-                    let says = format!("announced by node {node}");
+                    let problem = world.proxy_problem(&node);
+                    let verb = if problem.is_some() { "assigned to" } else { "announced by" };
+                    let says = format!("{verb} node {node}");
                     story.push(Hop::new("announcer", front.address.clone(), says));
+                    if let Some(problem) = problem {
+                        story.fail(format!(
+                            "Node {node} may not answer for {}, because its service proxy is failing: {problem}",
+                            front.address
+                        ));
+                        return Ok(story);
+                    }
                     node
                 }
                 None => world.some_node()?,
@@ -517,4 +526,44 @@ pub async fn direct(
     };
     let outcomes = endpoints.into_iter().map(outcome).collect::<Result<_, String>>()?;
     Ok(world.follow(origin, outcomes, protocol, pods, &inside).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+    use skiff_client::Api;
+    use skiff_client::testing::FakeApi;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_on_a_node_whose_proxy_fails_is_not_reached() {
+        let fake = FakeApi::new();
+        let failing =
+            json!({"type": "ServiceProxyUnavailable", "status": "True", "message": "no ARP"});
+        let conditions = json!([{"type": "Ready", "status": "True"}, failing]);
+        fake.put(
+            &resource::NODES,
+            json!({"metadata": {"name": "n1"}, "status": {"conditions": conditions}}),
+        );
+        let metadata = json!({"name": "skiff-load-balancer", "namespace": "kube-system"});
+        fake.put(
+            &resource::CONFIG_MAPS,
+            json!({"metadata": metadata, "data": {"n1": "192.0.2.9"}}),
+        );
+        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
+        fake.put(
+            &resource::SERVICES,
+            json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}),
+        );
+        let api: Arc<dyn Api> = fake;
+        let world = World::look(&api, "shop", None).await.expect("reads the nodes");
+        let name = Named { namespace: None, name: "web".into() };
+        let front = Front { address: "192.0.2.9".into(), port: 80 };
+        let story =
+            to_service(&world, &name, "", Some(front), Some(From::Outside)).await.expect("a story");
+        assert!(!story.reached && story.conclusion.ends_with("no ARP"), "{}", story.conclusion);
+    }
 }

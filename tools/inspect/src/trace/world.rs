@@ -13,6 +13,7 @@ use skiff_proto::model::{
     ConfigMap, Event, Node, NodeTraceSpec, NodeTraceStatus, Pod, SERVICE_NAME_LABEL, Service,
     ServicePort, TraceOutcome,
 };
+use skiff_proto::node::conditions::PROXY_UNAVAILABLE;
 use skiff_proto::{Model, Resource, resource};
 use tokio::time::timeout;
 
@@ -170,6 +171,14 @@ impl World {
         let known = self.one::<ConfigMap>(resource::CONFIG_MAPS, namespace, name).await.ok()?;
         let has = |(_, own): &(String, String)| own.split_whitespace().any(|one| one == address);
         known.data.into_iter().find(has).map(|(node, _)| node)
+    }
+
+    /// What a node's service proxy reports. It also announces the node's addresses of the pool.
+    pub fn proxy_problem(&self, node: &str) -> Option<&str> {
+        let node = self.nodes.iter().find(|known| known.metadata.name == node)?;
+        let mut conditions = node.status.conditions.iter();
+        let failing = conditions.find(|one| one.type_ == PROXY_UNAVAILABLE && one.status == "True");
+        failing.map(|condition| &*condition.message)
     }
 
     pub fn address_of(&self, node: &str) -> Option<&str> {
