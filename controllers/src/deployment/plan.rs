@@ -267,6 +267,7 @@ impl<'a> Rollout<'a> {
             ready_replicas: sum(|set| set.status.ready_replicas),
             available_replicas: available,
             unavailable_replicas: sum(|set| set.replicas).saturating_sub(available).max(0),
+            terminating_replicas: Some(sum(|set| set.status.terminating_replicas.unwrap_or(0))),
             conditions: self.status.conditions.clone(),
             collision_count: self.status.collision_count,
         };

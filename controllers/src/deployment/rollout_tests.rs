@@ -211,7 +211,7 @@ fn the_first_rollout_in_exact_steps() {
     assert_eq!(
         status,
         json!({"observedGeneration": 1, "replicas": 3, "updatedReplicas": 3, "readyReplicas": 3,
-            "availableReplicas": 3, "conditions": null})
+            "availableReplicas": 3, "terminatingReplicas": 0, "conditions": null})
     );
     assert_eq!(world.deployment["metadata"]["annotations"][super::set::REVISION], "1");
     assert_eq!(world.step(), Vec::<String>::new(), "nothing more to do");

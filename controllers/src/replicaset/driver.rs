@@ -178,6 +178,10 @@ impl Reconcile for ReplicaSetController {
         let settled = self.pods.settled(&set.object, &candidates).await?;
         let observed = Observed { set: &set, selector: &selector, candidates, settled, now };
         let Plan { actions, mut status, recheck } = plan::plan(observed, || self.related(&set));
+        if self.resource == resource::REPLICATION_CONTROLLERS {
+            // Its status has no such field.
+            status.terminating_replicas = None;
+        }
         let activation = Activation::of(actions.len()).recheck(recheck);
         let moves = |action: &Action| matches!(action, Action::Create(_) | Action::Delete(_));
         let moved = actions.iter().any(moves);

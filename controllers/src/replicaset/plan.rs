@@ -46,11 +46,14 @@ pub fn plan(observed: Observed<'_>, related: impl FnOnce() -> Vec<Pod>) -> Plan 
     let owner = Owner { uid: set.object.uid(), selector, terminating };
     let Claimed { mut pods, adopt, release } = claim(&owner, candidates, is_active);
     let pause = pause(&pods, wanted(set), now);
+    let is_stopping = |pod: &&Pod| pod.object.is_terminating() && !pod.value.phase.is_terminal();
+    let stopping = pods.iter().filter(is_stopping).count();
     pods.retain(is_active);
     let pause = pause.filter(|_| pods.len() < wanted(set));
     let adopt = adopt.into_iter().map(Action::Adopt);
     let mut actions: Vec<Action> = adopt.chain(release.into_iter().map(Action::Release)).collect();
-    let status = status::observed(set, &pods, now);
+    let mut status = status::observed(set, &pods, now);
+    status.terminating_replicas = i32::try_from(stopping).ok();
     let recheck = status::next_availability(set, &pods, now).into_iter().chain(pause).min();
     if settled && !terminating && pause.is_none() {
         actions.extend(scale(set, pods, now, related));
@@ -123,6 +126,23 @@ mod tests {
             meta.extend(extra.clone());
         }
         entry(json)
+    }
+
+    #[test]
+    fn terminating_pods_are_counted_until_they_have_ended() {
+        let terminating = |phase: &str| {
+            pod(json!({
+                "metadata": {"name": phase, "namespace": "shop", "labels": {"app": "web"},
+                    "deletionTimestamp": "1970-01-01T00:01:00Z", "ownerReferences": [{"uid": "rs", "controller": true}]},
+                "status": {"phase": phase}}))
+        };
+        let set = &set(0, json!({}));
+        let selector = &set.value.spec.selector.compile().expect("a selector");
+        let candidates = ["Pending", "Running", "Succeeded"].map(terminating).into();
+        let now = SystemTime::UNIX_EPOCH;
+        let observed = Observed { set, selector, candidates, settled: true, now };
+        let status = plan(observed, Vec::new).status;
+        assert_eq!((status.replicas, status.terminating_replicas), (0, Some(2)));
     }
 
     #[test]

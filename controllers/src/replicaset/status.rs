@@ -22,6 +22,7 @@ pub fn observed(set: &Entry<ReplicaSet>, pods: &[Pod], now: SystemTime) -> Repli
         fully_labeled_replicas: count(&|pod| carries_template_labels(set, pod)),
         ready_replicas: count(&|pod| pod.value.ready),
         available_replicas: count(&|pod| pod.value.is_available(min_ready, now)),
+        terminating_replicas: None,
         observed_generation: set.object.index.metadata.generation,
         conditions: set.value.status.conditions.clone(),
     }
@@ -102,6 +103,7 @@ mod tests {
                 fully_labeled_replicas: 2,
                 ready_replicas: 2,
                 available_replicas: 1,
+                terminating_replicas: None,
                 observed_generation: 7,
                 conditions: vec![],
             }

@@ -25,6 +25,7 @@ model! {
         ready_replicas: i32,
         available_replicas: i32,
         unavailable_replicas: i32,
+        terminating_replicas: Option<i32>,
         conditions: Vec<Condition>,
         collision_count: Option<i32>,
     }
@@ -34,6 +35,7 @@ model! {
         fully_labeled_replicas: i32,
         ready_replicas: i32,
         available_replicas: i32,
+        terminating_replicas: Option<i32>,
         observed_generation: i64,
         conditions: Vec<Condition>,
     }
