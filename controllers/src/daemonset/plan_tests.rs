@@ -1,4 +1,4 @@
-//! Exact actions for what the random histories leave out: `minReadySeconds`.
+//! Exact actions for what the random histories leave out: `minReadySeconds`, and a surge beside a tainted node.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,6 +13,11 @@ const NOW: i64 = 1_800_000_000;
 
 /// Of each pod its node, `a` or `b`, its template, and for how many seconds it has been ready.
 fn look(rolling: &Value, pods: &[(&str, &str, i64)]) -> Plan {
+    look_with_taints(rolling, pods, &json!([]))
+}
+
+/// The taints are those of node `a`.
+fn look_with_taints(rolling: &Value, pods: &[(&str, &str, i64)], taints: &Value) -> Plan {
     let set = entry(json!({"metadata": {"name": "log", "namespace": "shop", "uid": "set"},
         "spec": {"minReadySeconds": 10, "template": {"spec": {}},
                  "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": rolling}}}));
@@ -31,7 +36,10 @@ fn look(rolling: &Value, pods: &[(&str, &str, i64)]) -> Plan {
         set: &set,
         selector: &Selector::parse("app=log").expect("parses"),
         candidates: pods.collect(),
-        nodes: &["a", "b"].map(|name| entry(json!({"metadata": {"name": name}}))),
+        nodes: &[
+            entry(json!({"metadata": {"name": "a"}, "spec": {"taints": taints}})),
+            entry(json!({"metadata": {"name": "b"}})),
+        ],
         hash: "new",
         settled: true,
         pause: &|_| Duration::ZERO,
@@ -59,4 +67,25 @@ fn min_ready_seconds_keep_the_old_pod_beside_a_surge() {
         |seconds| look(&rolling, &[("a", "old", 60), ("a", "new", seconds), ("b", "old", 60)]);
     assert_eq!((after(4).actions, after(4).recheck), (vec![], Some(Duration::from_secs(6))));
     assert_eq!(after(10).actions, delete("a-old"));
+}
+
+#[test]
+fn a_surge_skips_a_node_that_takes_no_new_pods() {
+    let rolling = json!({"maxUnavailable": 0, "maxSurge": 1});
+    let taints = json!([{"key": "dedicated", "effect": "NoSchedule"}]);
+    let actions = |seconds_on_a, seconds_on_b| {
+        let pods = [("a", "old", seconds_on_a), ("b", "old", seconds_on_b)];
+        look_with_taints(&rolling, &pods, &taints).actions
+    };
+    let ([delete], create) = (delete("a-old"), Action::Create(vec!["b".into()]));
+    assert_eq!(actions(60, 60), [delete.clone(), create.clone()]);
+    assert_eq!(actions(4, 4), [delete, create.clone()]);
+    // It is the only available pod.
+    assert_eq!(actions(60, 4), [create]);
+}
+
+#[test]
+fn an_unavailable_old_pod_counts_against_max_unavailable() {
+    let plan = look(&json!({"maxUnavailable": 1}), &[("a", "old", 60), ("b", "old", 4)]);
+    assert_eq!(plan.actions, delete("b-old"));
 }

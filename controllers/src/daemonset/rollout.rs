@@ -76,22 +76,32 @@ pub fn next(
     let is_available = |pod: &Pod| pod.value.is_available(min_ready(set), now);
     // Nodes where a change is under way, where the old pod does not serve, and where it does.
     let (mut moving, mut broken, mut healthy) = (0, Vec::new(), Vec::new());
+    // Old pods on nodes that cannot get a second pod, and the nodes that have an available pod.
+    let (mut stranded, mut available) = (Vec::new(), 0_usize);
     for (name, node) in nodes.iter().filter(|(_, node)| !node.pods.is_empty()) {
         let present = node.pods.iter().filter(|pod| !pod.object.is_terminating());
         let (new, old): (Vec<&Pod>, Vec<&Pod>) = present.partition(|pod| hash_of(pod) == hash);
+        available += usize::from(old.first().or(new.first()).is_some_and(|pod| is_available(pod)));
         match (new.as_slice(), old.as_slice()) {
+            ([], [old]) if max_surge > 0 && node.verdict != Verdict::Runs => stranded.push(*old),
             ([new], []) if max_surge > 0 || is_available(new) => {}
             ([], [old]) if is_available(old) => healthy.push((name, *old)),
             ([], [old]) => broken.push((name, *old)),
             _ => moving += 1,
         }
     }
-    let budget = if max_surge > 0 { max_surge } else { max_unavailable };
+    let budget =
+        if max_surge > 0 { max_surge } else { max_unavailable.saturating_sub(broken.len()) };
     let more = healthy.into_iter().take(budget.saturating_sub(moving));
     let replaced = broken.into_iter().chain(more);
     let mut changes = Changes::default();
     if max_surge > 0 {
         changes.create = replaced.map(|(name, _)| name.clone()).collect();
+        // An available one is deleted only while the set has more available pods than it needs.
+        let (serving, idle): (Vec<&Pod>, Vec<&Pod>) =
+            stranded.into_iter().partition(|pod| is_available(pod));
+        let spare = serving.into_iter().take(available.saturating_sub(wanted));
+        changes.delete = idle.into_iter().chain(spare).map(|pod| pod.object.key()).collect();
     } else {
         changes.delete = replaced.map(|(_, pod)| pod.object.key()).collect();
     }
