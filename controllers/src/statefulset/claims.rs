@@ -25,8 +25,10 @@ fn of_template(set: &Entry<StatefulSet>, template: &Value, ordinal: i64) -> Valu
         "namespace": set.object.namespace(),
         "labels": labels,
     });
-    if let Some(annotations) = given.get("annotations") {
-        metadata["annotations"] = annotations.clone();
+    for key in ["annotations", "finalizers"] {
+        if let Some(value) = given.get(key) {
+            metadata[key] = value.clone();
+        }
     }
     if let Some(owner) = retention::first_owner(set) {
         metadata["ownerReferences"] = json!([owner]);
@@ -67,12 +69,12 @@ mod tests {
             "apiVersion": "apps/v1", "kind": "StatefulSet",
             "metadata": {"name": "db", "namespace": "shop"},
             "spec": {"selector": {"matchLabels": {"app": "db"}}, "volumeClaimTemplates": [
-                {"metadata": {"name": "data", "labels": {"disk": "ssd"}}, "spec": {"a": 1},
+                {"metadata": {"name": "data", "labels": {"disk": "ssd"}, "finalizers": ["a.test/keep"]}, "spec": {"a": 1},
                  "status": {"phase": "Pending"}}]},
         }));
         let expected = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {"a": 1},
-            "metadata": {"name": "data-db-2", "namespace": "shop",
+            "metadata": {"name": "data-db-2", "namespace": "shop", "finalizers": ["a.test/keep"],
                          "labels": {"app": "db", "disk": "ssd"}},
         });
         assert_eq!(of_member(&set, 2), [expected]);

@@ -118,8 +118,15 @@ impl<'a> Members<'a> {
         if missing.is_empty() { Scale::Done } else { Scale::Create(missing) }
     }
 
+    /// How many pods of this revision do not serve.
+    pub fn unavailable_of(&self, revision: &str) -> usize {
+        let of_revision =
+            self.replicas.values().filter(|pod| pod::revision(&pod.object) == revision);
+        of_revision.filter(|pod| !self.serves(pod)).count()
+    }
+
     /// Pods of another revision that may be replaced now, the last first. Those that do not serve
-    /// are, whatever their number; of the others as many as `max_unavailable` leaves.
+    /// come first, unless `max_unavailable` updated pods do not serve either, because the new revision may be broken.
     pub fn outdated(&self, revision: &str, partition: i64, max_unavailable: usize) -> Vec<&'a Pod> {
         let from = self.wanted.start.saturating_add(partition);
         let old =
@@ -129,6 +136,8 @@ impl<'a> Members<'a> {
         let serving = self.replicas.values().filter(|pod| self.serves(pod)).count();
         let wanted = usize::try_from(self.wanted.end - self.wanted.start).unwrap_or(usize::MAX);
         let budget = max_unavailable.saturating_sub(wanted.saturating_sub(serving));
-        broken.into_iter().chain(healthy.into_iter().take(budget)).take(MAX_BATCH).collect()
+        let stalled = self.unavailable_of(revision);
+        let broken = broken.into_iter().take(max_unavailable.saturating_sub(stalled));
+        broken.chain(healthy.into_iter().take(budget)).take(MAX_BATCH).collect()
     }
 }

@@ -128,14 +128,22 @@ fn max_unavailable(spec: &StatefulSetSpec) -> usize {
     usize::try_from(given.unwrap_or(1)).unwrap_or(1).max(1)
 }
 
-/// Only the partition keeps a new pod at the current revision: any other would be replaced at once.
+/// The partition keeps a new pod at the current revision. Without `rollingUpdate`, so does a stalled rollout that
+/// has not reached its ordinal. Any other would be replaced at once.
 fn revision_of_new<'r>(
     set: &Entry<StatefulSet>,
     members: &Members<'_>,
     revisions: Revisions<'r>,
     ordinal: i64,
 ) -> &'r str {
-    let stays = ordinal - members.wanted.start < partition(&set.value.spec);
+    let strategy = &set.value.spec.update_strategy;
+    let has_no_partition = strategy.type_ == "RollingUpdate" && strategy.rolling_update.is_none();
+    let limit = if has_no_partition && members.unavailable_of(revisions.update) > 0 {
+        i64::from(set.value.status.current_replicas)
+    } else {
+        partition(&set.value.spec)
+    };
+    let stays = ordinal - members.wanted.start < limit;
     if stays { revisions.current } else { revisions.update }
 }
 

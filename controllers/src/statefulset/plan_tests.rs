@@ -79,3 +79,25 @@ fn a_parallel_set_of_ten_million_stops_while_ten_thousand_wait() {
     pods.pop();
     assert_eq!(look(&set, pods).actions, create(9_999));
 }
+
+#[test]
+fn a_pod_that_a_stalled_rollout_has_not_reached_returns_at_its_revision() {
+    let set = entry(json!({"apiVersion": "apps/v1", "kind": "StatefulSet",
+        "metadata": {"name": "db", "namespace": "shop", "uid": "set"},
+        "spec": {"replicas": 3, "updateStrategy": {"type": "RollingUpdate"}},
+        "status": {"currentReplicas": 2}}));
+    let pods = vec![ready(&set, 1, "old", 60), pod(pending(&set, 2, "new"))];
+    let old = NewMember { ordinal: 0, revision: "old".into() };
+    assert_eq!(look(&set, pods).actions, [Action::Create(vec![old])]);
+}
+
+#[test]
+fn a_stalled_rollout_does_not_spread_to_a_pod_that_is_not_ready() {
+    let set = set(json!({"replicas": 3, "podManagementPolicy": "Parallel"}));
+    let with_last = |last: Pod| {
+        look(&set, vec![pod(pending(&set, 0, "old")), ready(&set, 1, "old", 60), last]).actions
+    };
+    assert_eq!(with_last(pod(pending(&set, 2, "new"))), []);
+    let first = Action::Delete(vec![ObjectKey::new("shop", "db-0")]);
+    assert_eq!(with_last(ready(&set, 2, "new", 60)), [first]);
+}

@@ -45,9 +45,6 @@ pub fn new_member(
 ) -> Value {
     let name = format!("{}-{ordinal}", set.object.name());
     let mut pod = new_pod(&set.object, template);
-    if let Some(metadata) = pod["metadata"].as_object_mut() {
-        metadata.remove("generateName");
-    }
     pod["metadata"]["name"] = name.as_str().into();
     label(&mut pod, &name, ordinal);
     pod["metadata"]["labels"][REVISION_LABEL] = revision.into();
@@ -113,7 +110,7 @@ mod tests {
         let pod = new_member(&set, &template, "db-abc", 2);
         let metadata = &pod["metadata"];
         assert_eq!(metadata["namespace"], "shop", "a revision cannot choose the namespace");
-        assert_eq!((&metadata["name"], &metadata["generateName"]), (&json!("db-2"), &Value::Null));
+        assert_eq!((&metadata["name"], &metadata["generateName"]), (&json!("db-2"), &json!("db-")));
         assert_eq!(
             metadata["labels"],
             json!({"app": "db", "controller-revision-hash": "db-abc",
