@@ -17,7 +17,7 @@ use crate::caches::pod::{controller_key, controller_of};
 use crate::caches::{CACHE_TIMEOUT, Caches, Expectations, read, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile, Workers};
-use crate::write::{Result, Writer, parse_entry};
+use crate::write::{Chain, Result, Writer, parse_entry};
 
 pub struct CronJobController {
     writer: Writer,
@@ -164,7 +164,15 @@ impl Reconcile for CronJobController {
             }
         }
         for job in jobs.iter().filter(|job| delete.contains(&job.object.key())) {
-            self.delete(&cron_job, job).await?;
+            if let Err(failure) = self.delete(&cron_job, job).await {
+                let message =
+                    format!("Cannot delete job {}: {}", job.object.name(), Chain(&failure));
+                self.recorder.warning(&reference(&cron_job.object), "FailedDelete", message);
+                // Only a Job that still runs is in the way of the next one.
+                if plan::ended(job).is_none() {
+                    return Err(failure);
+                }
+            }
         }
         if let Some(job) = &create {
             let created = self.create(&cron_job, job).await?;

@@ -19,6 +19,8 @@ const MANY_MISSED: usize = 100;
 /// How late a Job may start while the time of the last one is in the future.
 const LOOKBACK_SECONDS: i64 = 60;
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
+/// `kubectl create job --from` sets this annotation.
+const INSTANTIATE: &str = "cronjob.kubernetes.io/instantiate";
 
 pub struct Observed<'a> {
     pub cron_job: &'a Entry<CronJob>,
@@ -63,7 +65,16 @@ pub fn plan(observed: Observed<'_>) -> Plan {
                 let words = format!("Saw completed job: {}, condition: {how}", job.object.name());
                 plan.events.push((false, "SawCompletedJob", words));
             }
-            (None, known) => running.push(known.cloned().unwrap_or_else(|| reference(job))),
+            (None, known) if is_scheduled(cron_job, job, known.is_some()) => {
+                running.push(known.cloned().unwrap_or_else(|| reference(job)));
+            }
+            (None, _) => {
+                let message = format!(
+                    "Job {} was not started by the schedule, so the concurrency policy ignores it",
+                    job.object.name()
+                );
+                plan.events.push((true, "UnexpectedJob", message));
+            }
             (Some(_), None) => {}
         }
     }
@@ -90,6 +101,13 @@ pub fn plan(observed: Observed<'_>) -> Plan {
         schedule(&observed, &mut plan, now);
     }
     plan
+}
+
+/// True if the schedule started the Job. The status lacks it if the controller stopped right after that.
+fn is_scheduled(cron_job: &Entry<CronJob>, job: &Entry<Job>, is_listed: bool) -> bool {
+    let suffix = job.object.name().strip_prefix(cron_job.object.name());
+    let minute = suffix.and_then(|suffix| suffix.strip_prefix('-')?.parse::<u64>().ok());
+    !job.value.metadata.annotations.contains_key(INSTANTIATE) && (is_listed || minute.is_some())
 }
 
 fn schedule(observed: &Observed<'_>, plan: &mut Plan, now: SystemTime) {
@@ -370,6 +388,22 @@ mod tests {
         let replace = with("Replace");
         assert_eq!(replace.delete, [ObjectKey::new("shop", "often-1")]);
         assert_eq!((replace.status.active.len(), replace.create.is_some()), (0, true));
+    }
+
+    #[test]
+    fn the_policy_ignores_a_job_that_a_user_started() {
+        let manual = [
+            json!({"name": "rerun", "uid": "a"}),
+            json!({"name": "often-2", "uid": "b", "annotations": {INSTANTIATE: "manual"}}),
+        ];
+        let jobs = manual.map(|metadata| entry(json!({"metadata": metadata})));
+        for policy in ["Forbid", "Replace"] {
+            let cron_job = cron_job(json!({"concurrencyPolicy": policy}));
+            let plan = look(&cron_job, &jobs, "2024-05-01T09:00:00Z");
+            assert!(plan.create.is_some() && plan.delete.is_empty(), "{plan:?}");
+            assert!(plan.status.active.is_empty());
+            assert_eq!(plan.events[0].1, "UnexpectedJob");
+        }
     }
 
     #[test]

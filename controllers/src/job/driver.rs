@@ -188,8 +188,12 @@ impl JobController {
 
     async fn expire(&self, job: &Entry<Job>) -> Result<()> {
         let target = Target::of(&resource::JOBS, &job.object);
-        let options =
-            DeleteOptions { propagation: Propagation::Background, ..DeleteOptions::default() };
+        // The TTL may have been extended since the cache saw the Job.
+        let options = DeleteOptions {
+            propagation: Propagation::Background,
+            resource_version: job.object.resource_version().to_owned(),
+            ..DeleteOptions::default()
+        };
         self.ttl_writer.delete(&target, job.object.uid(), options).await.map(drop)
     }
 }

@@ -72,9 +72,11 @@ impl StrayPods {
     }
 
     fn is_stray(&self, pod: &Object) -> bool {
-        let Some(owner) = controller_of(pod).filter(|owner| owner.kind == "Job") else {
-            return true;
-        };
+        let Some(owner) = controller_of(pod) else { return true };
+        // Another controller counts this pod.
+        if (&*owner.api_version, &*owner.kind) != ("batch/v1", "Job") {
+            return false;
+        }
         let job = self.caches.jobs.get(&ObjectKey::new(pod.namespace(), &*owner.name));
         job.is_none_or(|job| job.object.uid() != owner.uid || job.value.finished)
     }
