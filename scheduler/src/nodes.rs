@@ -83,6 +83,15 @@ impl NodeState {
         self.info.labels.get(key).map(String::as_str)
     }
 
+    /// The nominated pods whose place `pod` may not take.
+    pub fn nominated_before<'a>(&'a self, pod: &'a PodInfo) -> impl Iterator<Item = &'a PodInfo> {
+        self.nominated.iter().map(Arc::as_ref).filter(move |other| {
+            other.uid != pod.uid
+                && other.priority >= pod.priority
+                && !self.pods.contains_key(&other.uid)
+        })
+    }
+
     fn place(&mut self, pod: &Arc<PodInfo>) {
         self.requested.add(&pod.requests);
         self.requested_for_scoring.add(&pod.requests_for_scoring);
@@ -267,6 +276,10 @@ impl Nodes {
     pub fn nomination(&self, uid: &PodUid) -> Option<(&Arc<PodInfo>, &str)> {
         let node = &self.slots[*self.nominations.get(uid)?];
         Some((node.nominated.iter().find(|pod| pod.uid == *uid)?, &node.info.name))
+    }
+
+    pub fn has_nominations(&self) -> bool {
+        !self.nominations.is_empty()
     }
 
     /// Ends a nomination.

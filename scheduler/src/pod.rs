@@ -17,6 +17,9 @@ use crate::terms::{PodTerm, Spread};
 /// Names a pod for good: a pod made anew under the same name is another pod.
 pub type PodUid = Arc<str>;
 
+/// The reason of a victim's DisruptionTarget condition.
+pub const PREEMPTED: &str = "PreemptionByScheduler";
+
 static LABELS: Interner<Labels> = Interner::new();
 static TEMPLATES: Interner<Template> = Interner::new();
 
@@ -35,6 +38,8 @@ pub struct PodInfo {
     /// Succeeded or failed: it holds no resources any more.
     pub finished: bool,
     pub terminating: bool,
+    /// It is terminating because a scheduler preempted it.
+    pub preempted: bool,
     pub gated: bool,
     pub priority: i32,
     pub created: Option<Timestamp>,
@@ -141,6 +146,10 @@ impl PodInfo {
             nominated_node: status.nominated_node_name.clone(),
             finished: status.has_ended(),
             terminating: meta.deletion_timestamp.is_some(),
+            preempted: meta.deletion_timestamp.is_some()
+                && status.conditions.iter().any(|c| {
+                    (&*c.type_, &*c.status, &*c.reason) == ("DisruptionTarget", "True", PREEMPTED)
+                }),
             gated: !spec.scheduling_gates.is_empty(),
             priority: spec.priority.unwrap_or(0),
             created: meta.creation_timestamp,

@@ -23,6 +23,26 @@ pub struct Preemption {
     pub victims: Vec<Arc<PodInfo>>,
     /// How many of the victims go against a disruption budget.
     pub violations: usize,
+    /// Pods of lower priority that lose their nomination to the node.
+    pub displaced: Vec<Arc<PodInfo>>,
+}
+
+/// Why nothing is preempted.
+#[derive(Debug, PartialEq)]
+pub enum NoPreemption {
+    /// The pod may not preempt now, and keeps its nomination.
+    NotEligible(&'static str),
+    /// No node would have room, so the pod loses its nomination.
+    NoCandidate(Diagnosis),
+}
+
+impl NoPreemption {
+    pub fn message(&self) -> String {
+        match self {
+            Self::NotEligible(why) => format!("not eligible due to {why}."),
+            Self::NoCandidate(diagnosis) => diagnosis.message(),
+        }
+    }
 }
 
 /// `resolvable` are the nodes where fewer pods may help. The failure says why none will do.
@@ -33,13 +53,13 @@ pub fn preempt(
     budgets: &Budgets,
     pod: &PodInfo,
     resolvable: &[NodeId],
-) -> Result<Preemption, String> {
-    eligible(nodes, pod)?;
+) -> Result<Preemption, NoPreemption> {
+    eligible(nodes, pod, resolvable)?;
     let mut diagnosis = Diagnosis::new(nodes.len());
     diagnosis.count(NOT_HELPFUL, nodes.len() - resolvable.len());
     if !nodes.has_pod_below(pod.priority) {
         diagnosis.count(NO_VICTIMS, resolvable.len());
-        return Err(diagnosis.message());
+        return Err(NoPreemption::NoCandidate(diagnosis));
     }
     let wanted = (nodes.len() / 10).max(MIN_CANDIDATES);
     let mut candidates = Vec::new();
@@ -59,16 +79,17 @@ pub fn preempt(
             break;
         }
     }
-    candidates.into_iter().min_by_key(cost).ok_or_else(|| diagnosis.message())
+    candidates.into_iter().min_by_key(cost).ok_or(NoPreemption::NoCandidate(diagnosis))
 }
 
-fn eligible(nodes: &Nodes, pod: &PodInfo) -> Result<(), String> {
+fn eligible(nodes: &Nodes, pod: &PodInfo, resolvable: &[NodeId]) -> Result<(), NoPreemption> {
     if pod.never_preempts {
-        return Err("not eligible due to preemptionPolicy=Never.".to_owned());
+        return Err(NoPreemption::NotEligible("preemptionPolicy=Never"));
     }
-    let leaving = |other: &Arc<PodInfo>| other.terminating && other.priority < pod.priority;
-    if nodes.get(&pod.nominated_node).is_some_and(|node| node.pods.values().any(leaving)) {
-        return Err("not eligible due to a terminating pod on the nominated node.".to_owned());
+    let nominated = nodes.get(&pod.nominated_node).filter(|node| resolvable.contains(&node.id));
+    let leaving = |other: &Arc<PodInfo>| other.preempted && other.priority < pod.priority;
+    if nominated.is_some_and(|node| node.pods.values().any(leaving)) {
+        return Err(NoPreemption::NotEligible("a terminating pod on the nominated node"));
     }
     Ok(())
 }
@@ -100,6 +121,8 @@ fn victims_on(
         return Err(Verdict::unresolvable(NOT_HELPFUL));
     };
     let node = state.info.name.clone();
+    let displaced = state.nominated.iter().filter(|other| other.priority < pod.priority);
+    let displaced = displaced.cloned().collect();
     let lower = state.pods.values().filter(|other| other.priority < pod.priority);
     let mut lower: Vec<Arc<PodInfo>> = lower.cloned().collect();
     if lower.is_empty() {
@@ -125,7 +148,7 @@ fn victims_on(
     drop(without);
     victims.sort_by(more_important_first);
     match verdict {
-        Verdict::Fits => Ok(Preemption { node, victims, violations }),
+        Verdict::Fits => Ok(Preemption { node, victims, violations, displaced }),
         refused => Err(refused),
     }
 }
@@ -187,7 +210,8 @@ mod tests {
                 .map(|_| {
                     let count = random.below(4);
                     let victims = (0..count).map(|n| any(random, n)).collect();
-                    Preemption { node: "n".into(), victims, violations: random.below(2) as usize }
+                    let violations = random.below(2) as usize;
+                    Preemption { node: "n".into(), victims, violations, displaced: Vec::new() }
                 })
                 .collect();
             check_order(&sets, |a, b| cost(a).cmp(&cost(b)));

@@ -11,8 +11,9 @@ use skiff_proto::{Labels, ObjectKey};
 use crate::budgets::{Budget, Budgets};
 use crate::framework::{Attempt, ClusterEvent, Framework, NO_NODES, Rejected};
 use crate::nodes::{NodeId, NodeInfo, Nodes};
+use crate::plugins::choose_volumes;
 use crate::pod::{PodInfo, PodUid};
-use crate::preemption::{self, Preemption};
+use crate::preemption::{self, NoPreemption, Preemption};
 use crate::queue::{Depths, Moment, SchedulingQueue};
 use crate::random::Random;
 use crate::storage::Storage;
@@ -28,7 +29,13 @@ pub enum Decision {
     /// Bind, then report by `bound`, `bind_unknown` or `bind_failed`. The room is taken already.
     Bind { pod: Arc<PodInfo>, node: Arc<str> },
     /// Tell why the pod waits, and carry out the preemption if there is one.
-    Wait { pod: Arc<PodInfo>, message: String, preemption: Option<Preemption> },
+    Wait {
+        pod: Arc<PodInfo>,
+        message: String,
+        /// Its `nominatedNodeName` from now on, which may be empty.
+        nominated_node: String,
+        preemption: Option<Preemption>,
+    },
     /// The attempt panicked: tell so. The pod is tried again after a back-off.
     Broken { pod: Arc<PodInfo>, panicked: Box<Panicked> },
 }
@@ -148,19 +155,28 @@ impl Scheduler {
         } else {
             if !pod.nominated_node.is_empty() {
                 self.nodes.nominate(&pod, &pod.nominated_node);
+            } else if self.is_nomination_stored(&pod.uid) {
+                self.end_nomination(&pod.uid, None, now);
             }
             self.queue.update(pod, now);
         }
     }
 
+    /// False while the watch has not shown a new nomination.
+    fn is_nomination_stored(&self, uid: &PodUid) -> bool {
+        self.nodes.nomination(uid).is_some_and(|(pod, node)| pod.nominated_node == node)
+    }
+
     fn set_assigned(&mut self, pod: Arc<PodInfo>, now: Moment) {
-        self.forget_assumed(&pod.uid);
+        self.forget_assumed(&pod.uid, now);
         self.queue.remove(&pod.uid);
         self.end_nomination(&pod.uid, Some(&pod.node_name), now);
         let home = self.nodes.home(&pod.uid);
         let moved = home.is_none_or(|(node, _)| *node.info.name != *pod.node_name);
         let relabelled = home.is_some_and(|(_, known)| known.labels != pod.labels);
-        let outdated = home.filter(|_| moved || relabelled).map(|(_, known)| known.clone());
+        let resized = home.is_some_and(|(_, known)| known.requests != pod.requests);
+        let outdated =
+            home.filter(|_| moved || relabelled || resized).map(|(_, known)| known.clone());
         self.nodes.place(&pod, &pod.node_name);
         if let Some(known) = outdated {
             self.wake(&ClusterEvent::PodRemoved(&known), now);
@@ -172,7 +188,7 @@ impl Scheduler {
 
     /// The pod is gone or has finished.
     pub fn remove_pod(&mut self, uid: &PodUid, now: Moment) {
-        self.forget_assumed(uid);
+        self.forget_assumed(uid, now);
         self.queue.remove(uid);
         self.end_nomination(uid, None, now);
         if let Some(pod) = self.nodes.take_away(uid) {
@@ -192,7 +208,7 @@ impl Scheduler {
             self.attempt(&pod, now)
         });
         Some(decided.unwrap_or_else(|panicked| {
-            self.forget_assumed(&pod.uid);
+            self.forget_assumed(&pod.uid, now);
             self.nodes.take_away(&pod.uid);
             self.nodes.withdraw(&pod.uid);
             self.queue.add_backoff(pod.clone(), now);
@@ -235,13 +251,18 @@ impl Scheduler {
     /// The API refused the binding: the room is free again, the pod waits and is tried anew.
     pub fn bind_failed(&mut self, uid: &PodUid, now: Moment) {
         // Meanwhile the watch may have shown it assigned or deleted.
-        if let Some(pod) = self.forget_assumed(uid) {
+        if let Some(pod) = self.forget_assumed(uid, now) {
             self.give_back(uid, now);
             self.queue.add_backoff(pod, now);
         }
     }
 
     fn assume(&mut self, pod: Arc<PodInfo>, node: NodeId, now: Moment) -> Decision {
+        let chosen =
+            self.nodes.at(node).map(|n| choose_volumes(&pod, &self.nodes.storage, &n.info));
+        for (claim, volume) in chosen.into_iter().flatten() {
+            self.nodes.storage.reserve(&pod.uid, claim, volume);
+        }
         let node = self.nodes.at(node).map(|n| n.info.name.clone()).unwrap_or_default();
         self.end_nomination(&pod.uid, Some(&node), now);
         self.nodes.place(&pod, &node);
@@ -253,30 +274,43 @@ impl Scheduler {
 
     fn refuse(&mut self, pod: Arc<PodInfo>, rejected: Rejected, now: Moment) -> Decision {
         let mut message = rejected.diagnosis.message();
-        let outcome = if self.nodes.is_empty() {
+        let mut nominated_node = String::new();
+        let mut preemption = None;
+        if self.nodes.is_empty() {
             debug_assert_eq!(message, NO_NODES);
-            Ok(None)
         } else {
             let (nodes, budgets) = (&mut self.nodes, &self.budgets);
-            preemption::preempt(&self.framework, nodes, budgets, &pod, &rejected.resolvable)
-                .map(Some)
-        };
-        let preemption = outcome.unwrap_or_else(|why| {
-            message.push_str(&format!(" preemption: {why}"));
-            None
-        });
-        let waiting = match &preemption {
-            Some(made) => {
-                self.nodes.nominate(&pod, &made.node);
-                Arc::new(PodInfo { nominated_node: made.node.to_string(), ..(*pod).clone() })
+            match preemption::preempt(&self.framework, nodes, budgets, &pod, &rejected.resolvable) {
+                Ok(made) => {
+                    nominated_node = made.node.to_string();
+                    preemption = Some(made);
+                }
+                Err(why) => {
+                    message.push_str(&format!(" preemption: {}", why.message()));
+                    if let NoPreemption::NotEligible(_) = why {
+                        nominated_node.clone_from(&pod.nominated_node);
+                    }
+                }
             }
-            None => pod.clone(),
-        };
+        }
+        let mut waiting = pod.clone();
+        if preemption.is_some() || nominated_node != pod.nominated_node {
+            self.end_nomination(&pod.uid, Some(&nominated_node), now);
+            self.nodes.nominate(&pod, &nominated_node);
+            waiting =
+                Arc::new(PodInfo { nominated_node: nominated_node.clone(), ..(*pod).clone() });
+        }
+        for other in preemption.iter().flat_map(|made| &made.displaced) {
+            self.end_nomination(&other.uid, None, now);
+        }
         self.queue.add_unschedulable(waiting, rejected.by, now);
-        Decision::Wait { pod, message, preemption }
+        Decision::Wait { pod, message, nominated_node, preemption }
     }
 
-    fn forget_assumed(&mut self, uid: &PodUid) -> Option<Arc<PodInfo>> {
+    fn forget_assumed(&mut self, uid: &PodUid, now: Moment) -> Option<Arc<PodInfo>> {
+        if self.nodes.storage.release(uid) {
+            self.wake(&ClusterEvent::StorageChanged, now);
+        }
         let assumed = self.assumed.remove(uid)?;
         if let Some(expires) = assumed.expires {
             self.expiries.remove(&(expires, uid.clone()));

@@ -12,7 +12,7 @@ use skiff_proto::storage::{
 };
 use skiff_proto::{Labels, ObjectKey, Selector};
 
-use crate::pod::{PodClaim, PodInfo};
+use crate::pod::{PodClaim, PodInfo, PodUid};
 
 #[derive(Debug, Default)]
 pub struct Storage {
@@ -26,6 +26,15 @@ pub struct Storage {
     /// By node, the drivers that the cluster asks for volumes itself. These tell when they are asked.
     controlled: HashMap<String, HashSet<String>>,
     rooms: HashMap<ObjectKey, Room>,
+    /// By claim, the existing volumes that were chosen for pods whose binding is in progress.
+    reservations: HashMap<ObjectKey, Reservation>,
+}
+
+#[derive(Debug)]
+struct Reservation {
+    volume: String,
+    /// Several pods can share a claim.
+    pods: HashSet<PodUid>,
 }
 
 /// What a pod's node is chosen by. There may be thousands that have their volumes, and the whole of
@@ -65,8 +74,10 @@ pub struct Volume {
     pub driven: Option<(String, String)>,
     /// Labels that tell in which zones it is.
     pub zones: Vec<(&'static str, String)>,
+    /// The uid of its claim, once it is bound.
+    pub bound_to: Option<String>,
     /// All of it, while a claim may still choose it.
-    open: Option<Arc<PersistentVolume>>,
+    pub open: Option<Arc<PersistentVolume>>,
 }
 
 /// By which a volume tells its zone or region.
@@ -81,10 +92,12 @@ impl Volume {
     fn read(volume: Arc<PersistentVolume>) -> Self {
         let zone = |key: &&'static str| Some((*key, volume.metadata.labels.get(*key)?.clone()));
         let driven = migration::of_volume(&volume);
+        let claim = volume.spec.claim_ref.as_ref().filter(|_| volume.status.phase == "Bound");
         Self {
             reach: Reach::of(&volume),
             driven: driven.map(|csi| (csi.driver.clone(), csi.volume_handle.clone())),
             zones: ZONES.iter().filter_map(zone).collect(),
+            bound_to: claim.map(|claim| claim.uid.clone()),
             open: (volume.status.phase != "Bound").then_some(volume),
         }
     }
@@ -215,9 +228,38 @@ impl Storage {
         self.volumes.get(name)
     }
 
-    /// The volumes that no claim has.
-    pub fn open_volumes(&self) -> impl Iterator<Item = &PersistentVolume> {
-        self.volumes.values().filter_map(|volume| volume.open.as_deref())
+    /// The unbound volumes that this claim may choose from: its reserved one, or those without a reservation.
+    pub fn open_volumes(
+        &self,
+        claim: &ObjectKey,
+    ) -> impl Iterator<Item = &PersistentVolume> + use<'_> {
+        let own = self.reserved_for(claim);
+        let all: HashSet<&str> = self.reservations.values().map(|one| &*one.volume).collect();
+        let open = self.volumes.values().filter_map(|volume| volume.open.as_deref());
+        open.filter(move |volume| {
+            let name = &*volume.metadata.name;
+            own.map_or_else(|| !all.contains(name), |own| own == name)
+        })
+    }
+
+    pub fn reserved_for<'a>(&'a self, claim: &ObjectKey) -> Option<&'a str> {
+        self.reservations.get(claim).map(|reservation| &*reservation.volume)
+    }
+
+    /// Keeps other claims from the volume until `release`.
+    pub fn reserve(&mut self, pod: &PodUid, claim: ObjectKey, volume: String) {
+        let new = Reservation { volume, pods: HashSet::new() };
+        self.reservations.entry(claim).or_insert(new).pods.insert(pod.clone());
+    }
+
+    /// Returns true if that has ended a reservation.
+    pub fn release(&mut self, pod: &PodUid) -> bool {
+        let before = self.reservations.len();
+        self.reservations.retain(|_, reservation| {
+            reservation.pods.remove(pod);
+            !reservation.pods.is_empty()
+        });
+        self.reservations.len() < before
     }
 
     pub fn class(&self, name: &str) -> Option<&StorageClass> {

@@ -37,7 +37,8 @@ impl Spread {
             max_skew: i64::from(c.max_skew),
             topology_key: c.topology_key.clone(),
             hard: c.when_unsatisfiable != "ScheduleAnyway",
-            selector,
+            // Unlike in an affinity term, an empty selector counts no pod.
+            selector: selector.filter(|selector| !selector.requirements.is_empty()),
             min_domains: i64::from(c.min_domains.unwrap_or(1)),
             honor_affinity: c.node_affinity_policy != "Ignore",
             honor_taints: c.node_taints_policy == "Honor",

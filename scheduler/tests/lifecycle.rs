@@ -4,9 +4,9 @@
 use serde_json::json;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::PodDisruptionBudget;
-use skiff_scheduler::Scheduler;
 use skiff_scheduler::pod::PodInfo;
 use skiff_scheduler::random::Random;
+use skiff_scheduler::{Decision, Scheduler};
 
 use crate::fixture::*;
 
@@ -124,7 +124,7 @@ fn a_relabeled_pod_wakes_the_pod_that_avoided_it() {
 #[test]
 fn an_ended_nomination_wakes_the_pod_that_it_kept_out() {
     let nominated = json!({
-        "spec": {"priority": 10, "nodeSelector": {"disk": "ssd"}},
+        "spec": {"priority": 10, "nodeSelector": {"disk": "ssd"}, "preemptionPolicy": "Never"},
         "status": {"nominatedNodeName": "n"},
     });
     let first = pod("first", both(cpu("4"), nominated));
@@ -138,6 +138,25 @@ fn an_ended_nomination_wakes_the_pod_that_it_kept_out() {
         }
         assert_eq!(next(&mut s, at(5)), "n");
     }
+}
+
+#[test]
+fn a_pod_that_shrinks_wakes_the_pod_that_it_kept_out() {
+    let mut s = scheduler([node("n", json!({}))]);
+    s.set_pod(assigned(&pod("large", cpu("4")), "n"), at(0));
+    assert_ne!(place(&mut s, pod("waiting", cpu("1"))), "n");
+    s.set_pod(assigned(&pod("large", cpu("2")), "n"), at(5));
+    assert_eq!(next(&mut s, at(5)), "n");
+}
+
+#[test]
+fn a_spread_constraint_with_an_empty_selector_counts_no_pod() {
+    let full = json!({"status": {"allocatable": {"pods": "0"}}});
+    let mut s = scheduler([node("n", json!({})), node("full", full)]);
+    s.set_pod(assigned(&pod("other", json!({})), "n"), at(0));
+    let spread = json!({"spec": {"topologySpreadConstraints": [{"maxSkew": 1, "labelSelector": {},
+        "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}]}});
+    assert_eq!(place(&mut s, pod("spread", spread)), "n");
 }
 
 #[test]
@@ -243,6 +262,64 @@ fn the_room_made_belongs_to_the_pod_it_was_made_for() {
     s.set_pod(pod("thief", priority(50, "4")), at(2));
     assert_eq!(next(&mut s, at(2)), "n");
     assert_eq!(s.nodes().home(&"vip".into()).map(|(n, _)| &*n.info.name), Some("n"));
+}
+
+/// A node that is full, and the pod `medium`, which has preempted the pod `low` there.
+fn during_a_preemption(medium: serde_json::Value) -> Scheduler {
+    let mut s = scheduler([node("n", json!({}))]);
+    s.set_pod(assigned(&pod("low", priority(0, "4")), "n"), at(0));
+    assert_eq!(place(&mut s, pod("medium", both(priority(50, "3"), medium))), "preempt low on n");
+    s
+}
+
+#[test]
+fn a_pod_that_can_no_longer_fit_loses_its_nomination() {
+    let mut s = during_a_preemption(json!({}));
+    s.set_pod(assigned(&pod("high", priority(100, "2")), "n"), at(2));
+    s.remove_pod(&"low".into(), at(2));
+    let Some(Decision::Wait { nominated_node, .. }) = s.decide(at(2)) else { panic!("it waits") };
+    assert_eq!(nominated_node, "");
+    assert_eq!(place(&mut s, pod("small", cpu("1"))), "n");
+}
+
+#[test]
+fn a_more_important_preemptor_ends_a_nomination() {
+    let mut s = during_a_preemption(json!({}));
+    s.set_pod(pod("high", priority(100, "2")), at(0));
+    let Some(Decision::Wait { preemption: Some(made), .. }) = s.decide(at(0)) else {
+        panic!("it preempts")
+    };
+    assert_eq!(Vec::from_iter(made.displaced.iter().map(|pod| &*pod.key.name)), ["medium"]);
+    assert!(s.nodes().nomination(&"medium".into()).is_none());
+}
+
+#[test]
+fn a_nomination_ends_when_the_api_has_shown_it_and_then_no_longer_does() {
+    let mut s = during_a_preemption(json!({}));
+    for (shown, is_nominated) in [("", true), ("n", true), ("", false)] {
+        let status = json!({"status": {"nominatedNodeName": shown}});
+        s.set_pod(pod("medium", both(priority(50, "3"), status)), at(0));
+        assert_eq!(s.nodes().nomination(&"medium".into()).is_some(), is_nominated);
+    }
+}
+
+#[test]
+fn a_nominated_pod_keeps_its_host_port_and_its_anti_affinity() {
+    let port = json!({"spec": {"containers": [
+        {"ports": [{"hostPort": 8080}], "resources": {"requests": {"cpu": "1m"}}}]}});
+    let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {}});
+    let alone = json!({"spec": {"affinity": {
+        "podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}});
+    for (medium, other, reason) in [
+        (port.clone(), port, "free ports"),
+        (alone.clone(), json!({}), "existing pods anti-affinity"),
+        (json!({}), alone, "match pod anti-affinity"),
+    ] {
+        let mut s = during_a_preemption(medium);
+        s.remove_pod(&"low".into(), at(0));
+        let message = place(&mut s, pod("other", other));
+        assert!(message.contains(reason), "{message}");
+    }
 }
 
 #[test]

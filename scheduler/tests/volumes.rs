@@ -136,6 +136,34 @@ fn a_pod_of_two_claims_goes_where_each_finds_a_volume() {
     }
 }
 
+#[test]
+fn a_volume_that_was_chosen_for_one_claim_is_not_offered_to_another() {
+    let mut scheduler = scheduler([node("n1", json!({})), node("n2", json!({}))]);
+    scheduler.change_storage(
+        |storage| {
+            let class = json!({"metadata": {"name": "fixed"}, "provisioner": NO_PROVISIONER,
+                               "volumeBindingMode": "WaitForFirstConsumer"});
+            storage.set_class(&ObjectKey::new("", "fixed"), parse!(class));
+            storage.set_volume(&ObjectKey::new("", "v"), parse!(volume("n1", "Available")));
+            for name in ["first", "second"] {
+                let claim = json!({"metadata": {"name": name, "namespace": "default"},
+                                   "spec": {"storageClassName": "fixed"}});
+                storage.set_claim(&ObjectKey::new("default", name), parse!(claim));
+            }
+        },
+        at(0),
+    );
+    let uses = |claim: &str| json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]}});
+    assert_eq!(place(&mut scheduler, pod("a", uses("first"))), "n1");
+    assert_eq!(place(&mut scheduler, pod("shares", uses("first"))), "n1");
+    let message = place(&mut scheduler, pod("b", uses("second")));
+    assert!(message.contains("didn't find available persistent volumes"), "{message}");
+    scheduler.remove_pod(&"a".into(), at(5));
+    assert_eq!(next(&mut scheduler, at(5)), "nothing");
+    scheduler.remove_pod(&"shares".into(), at(5));
+    assert_eq!(next(&mut scheduler, at(5)), "n1");
+}
+
 /// What a claim for one pod alone says to the second pod, while the first is there and after it.
 #[test]
 fn a_claim_for_one_pod_waits_for_the_pod_before() {
@@ -369,7 +397,8 @@ fn a_volume_keeps_its_pod_in_its_zone() {
                     "metadata": {"name": name, "namespace": "default", "annotations": {BIND_COMPLETED: "yes"}},
                     "spec": {"volumeName": name}});
                 storage.set_claim(&ObjectKey::new("default", name), parse!(claim));
-                let volume = json!({"metadata": {"name": name, "labels": {ZONE: zones}}});
+                let volume = json!({"metadata": {"name": name, "labels": {
+                    ZONE: zones, "failure-domain.beta.kubernetes.io/zone": zones}}});
                 storage.set_volume(&ObjectKey::new("", name), parse!(volume));
             }
         },

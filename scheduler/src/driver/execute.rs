@@ -10,7 +10,7 @@ use skiff_kit::panics;
 use skiff_proto::{ObjectReference, Status, Timestamp, resource};
 
 use super::{Shared, volumes};
-use crate::pod::PodInfo;
+use crate::pod::{PREEMPTED, PodInfo};
 use crate::preemption::Preemption;
 use crate::scheduler::Decision;
 
@@ -39,13 +39,15 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
                 }
             }
         },
-        Decision::Wait { pod, message, preemption } => {
+        Decision::Wait { pod, message, nominated_node, preemption } => {
             shared.metrics.unschedulable.increment();
-            let nominated = preemption.as_ref().map(|made| &*made.node);
-            tell_why(api, recorder, &pod, "Unschedulable", &message, nominated).await;
+            tell_why(api, recorder, &pod, "Unschedulable", &message, &nominated_node).await;
             if let Some(preemption) = preemption {
                 shared.metrics.victims.observe(preemption.victims.len() as f64);
                 evict(api, recorder, &pod, &preemption).await;
+                for displaced in &preemption.displaced {
+                    clear_nomination(api, displaced).await;
+                }
             }
         }
         Decision::Broken { pod, panicked } => {
@@ -57,7 +59,7 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
             } else {
                 panicked.tell("scheduler", &pod.key);
             }
-            tell_why(api, recorder, &pod, "SchedulerError", &message, None).await;
+            tell_why(api, recorder, &pod, "SchedulerError", &message, "").await;
         }
     }
 }
@@ -69,7 +71,7 @@ async fn tell_why(
     pod: &PodInfo,
     reason: &str,
     message: &str,
-    nominated: Option<&str>,
+    nominated: &str,
 ) {
     recorder.warning(&pod.reference(), "FailedScheduling", message);
     if let Some(patch) = waiting_patch(pod, reason, message, nominated, SystemTime::now())
@@ -113,7 +115,7 @@ pub fn waiting_patch(
     pod: &PodInfo,
     reason: &str,
     message: &str,
-    nominated: Option<&str>,
+    nominated: &str,
     now: SystemTime,
 ) -> Option<serde_json::Value> {
     let mut status = serde_json::Map::new();
@@ -130,8 +132,9 @@ pub fn waiting_patch(
         }
         status.insert("conditions".into(), json!([condition]));
     }
-    if let Some(node) = nominated.filter(|node| *node != pod.nominated_node) {
-        status.insert("nominatedNodeName".into(), node.into());
+    if nominated != pod.nominated_node {
+        let node = Some(nominated).filter(|node| !node.is_empty());
+        status.insert("nominatedNodeName".into(), json!(node));
     }
     (!status.is_empty()).then(|| json!({"metadata": {"uid": &*pod.uid}, "status": status}))
 }
@@ -152,13 +155,22 @@ async fn patch_status(
     Ok(())
 }
 
+async fn clear_nomination(api: &dyn Api, pod: &PodInfo) {
+    let patch = json!({"metadata": {"uid": &*pod.uid}, "status": {"nominatedNodeName": null}});
+    if let Err(status) = patch_status(api, pod, patch).await
+        && !status.is_not_found()
+    {
+        tracing::warn!(pod = %pod.key, "failed to clear the pod's nominatedNodeName: {status}");
+    }
+}
+
 /// Tells in the victim's status why it goes, so that a Job's failure policy can ignore the failure.
 async fn mark(api: &dyn Api, pod: &PodInfo, victim: &PodInfo) {
     let condition = json!({
         "type": "DisruptionTarget",
         "observedGeneration": victim.generation,
         "status": "True",
-        "reason": "PreemptionByScheduler",
+        "reason": PREEMPTED,
         "message": format!("{}: preempting to accommodate a higher priority pod", pod.scheduler_name),
         "lastTransitionTime": Timestamp::seconds(SystemTime::now()),
     });
@@ -203,7 +215,7 @@ mod tests {
     fn the_condition_has_the_pods_generation() {
         let pod = serde_json::from_value(json!({"metadata": {"generation": 3}})).expect("a pod");
         let pod = PodInfo::from_pod(&pod);
-        let patch = waiting_patch(&pod, "Unschedulable", "", None, SystemTime::UNIX_EPOCH);
+        let patch = waiting_patch(&pod, "Unschedulable", "", "", SystemTime::UNIX_EPOCH);
         assert_eq!(patch.expect("a patch")["status"]["conditions"][0]["observedGeneration"], 3);
     }
 
@@ -211,7 +223,7 @@ mod tests {
     fn the_condition_cannot_land_on_another_pod_of_the_same_name() {
         let pod = serde_json::from_value(json!({"metadata": {"uid": "old"}})).expect("a pod");
         let pod = PodInfo::from_pod(&pod);
-        let patch = waiting_patch(&pod, "Unschedulable", "", None, SystemTime::UNIX_EPOCH);
+        let patch = waiting_patch(&pod, "Unschedulable", "", "", SystemTime::UNIX_EPOCH);
         assert_eq!(patch.expect("a patch")["metadata"]["uid"], "old");
     }
 }

@@ -1,16 +1,18 @@
-//! Volumes that wait for their first pod: tells their claims which node was chosen, and has the
-//! pod wait until they are bound.
+//! Volumes that wait for their first pod: reserves the existing ones that were chosen, tells the other claims
+//! which node was chosen, and has the pod wait until they are bound.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Api, Patch, Target, WriteOptions};
-use skiff_proto::model::PersistentVolumeClaim;
-use skiff_proto::storage::{SELECTED_NODE, is_bound, selected_node};
-use skiff_proto::{Status, resource};
+use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim};
+use skiff_proto::storage::{
+    BOUND_BY_CONTROLLER, SELECTED_NODE, is_bound, is_kept_for, selected_node,
+};
+use skiff_proto::{ObjectKey, Status, resource};
 
 use super::Shared;
 use crate::pod::PodInfo;
@@ -30,17 +32,29 @@ pub async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> 
 async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
     let mut changes = shared.storage.subscribe();
     let mut versions = HashMap::new();
+    let mut reserved = HashSet::new();
     loop {
         changes.borrow_and_update();
         let open = open(shared, pod)?;
         if open.is_empty() {
-            return Ok(());
+            return check_reach(shared, pod, node);
         }
         for claim in open {
+            if let Some(volume) = chosen_volume(shared, &claim)? {
+                match &volume.spec.claim_ref {
+                    None if reserved.insert(volume.metadata.name.clone()) => {
+                        reserve(api, &volume, &claim).await?;
+                    }
+                    Some(_) if !is_kept_for(&volume, &claim) => return Err(taken(&claim)),
+                    // The watch has not shown the reservation yet, or the controller has yet to bind them.
+                    _ => {}
+                }
+                continue;
+            }
             let (name, version) = (&claim.metadata.name, &claim.metadata.resource_version);
             let previous = versions.insert(name.clone(), version.clone());
             match (selected_node(&claim), previous) {
-                _ if is_bound(&claim) => {}
+                _ if is_bound(&claim) || has_reservation(shared, &claim) => {}
                 (Some(known), _) if known == node => {}
                 (None, None) => select(api, &claim, node).await?,
                 // The watch has not shown the selection yet.
@@ -57,6 +71,70 @@ async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Res
 fn lost(claim: &str) -> Status {
     let why = "its volume cannot be provisioned on the selected node";
     Status::conflict(&resource::PERSISTENT_VOLUME_CLAIMS, claim, why)
+}
+
+fn taken(claim: &PersistentVolumeClaim) -> Status {
+    let why = "the volume that was chosen for it is no longer available";
+    Status::conflict(&resource::PERSISTENT_VOLUME_CLAIMS, &claim.metadata.name, why)
+}
+
+fn key(claim: &PersistentVolumeClaim) -> ObjectKey {
+    ObjectKey::new(&*claim.metadata.namespace, &*claim.metadata.name)
+}
+
+fn has_reservation(shared: &Shared, claim: &PersistentVolumeClaim) -> bool {
+    shared.lock().nodes().storage.reserved_for(&key(claim)).is_some()
+}
+
+/// The existing volume that was chosen for the claim, until one of the two is bound.
+fn chosen_volume(
+    shared: &Shared,
+    claim: &PersistentVolumeClaim,
+) -> Result<Option<Arc<PersistentVolume>>, Status> {
+    let scheduler = shared.lock();
+    let storage = &scheduler.nodes().storage;
+    let Some(name) = storage.reserved_for(&key(claim)).filter(|_| !is_bound(claim)) else {
+        return Ok(None);
+    };
+    match storage.volume(name) {
+        Some(volume) if volume.bound_to.as_ref().is_none_or(|uid| *uid == claim.metadata.uid) => {
+            Ok(volume.open.clone())
+        }
+        _ => Err(taken(claim)),
+    }
+}
+
+/// A provisioner may have created a volume that the node cannot use.
+fn check_reach(shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
+    let scheduler = shared.lock();
+    let (storage, state) = (&scheduler.nodes().storage, scheduler.nodes().get(node));
+    for (wanted, claim) in storage.claims(pod) {
+        let volume = claim.and_then(|claim| storage.volume(&claim.volume));
+        if volume
+            .zip(state)
+            .is_some_and(|(volume, state)| !volume.reach.has(node, &state.info.labels))
+        {
+            return Err(lost(&wanted.name));
+        }
+    }
+    Ok(())
+}
+
+/// The version keeps another claim from getting the same volume.
+async fn reserve(
+    api: &dyn Api,
+    volume: &PersistentVolume,
+    claim: &PersistentVolumeClaim,
+) -> Result<(), Status> {
+    let (meta, claim) = (&volume.metadata, &claim.metadata);
+    let patch = json!({
+        "metadata": {"resourceVersion": meta.resource_version, "annotations": {BOUND_BY_CONTROLLER: "yes"}},
+        "spec": {"claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+                              "namespace": claim.namespace, "name": claim.name, "uid": claim.uid}},
+    });
+    let target = Target::one(&resource::PERSISTENT_VOLUMES, "", &meta.name);
+    let patch = Patch::Merge(Bytes::from(patch.to_string()));
+    api.patch(&target, patch, &WriteOptions::default()).await.map(drop)
 }
 
 /// The claims that are not ready for the pod.

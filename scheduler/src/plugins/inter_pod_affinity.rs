@@ -107,15 +107,33 @@ impl<'a> Required<'a> {
     }
 }
 
+/// A nominated pod counts for anti-affinity on its node. It satisfies no affinity, because it may never arrive.
+fn judge_nominated(pod: &PodInfo, node: &NodeState, namespaces: &Namespaces) -> Verdict {
+    let repels = |one: &PodInfo, other: &PodInfo| {
+        let mut terms = one.rules.anti_affinity.iter();
+        terms.any(|term| domain(term, node).is_some() && matches(term, other, namespaces))
+    };
+    if node.nominated_before(pod).any(|other| repels(pod, other)) {
+        Verdict::unschedulable(ANTI_AFFINITY)
+    } else if node.nominated_before(pod).any(|other| repels(other, pod)) {
+        Verdict::unschedulable(EXISTING)
+    } else {
+        Verdict::Fits
+    }
+}
+
 impl Filter for InterPodAffinity {
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let required = Required::new(pod, nodes);
         let rules = &pod.rules;
         let silent = rules.affinity.is_empty() && rules.anti_affinity.is_empty();
-        if silent && required.forbidden.is_empty() {
+        if silent && required.forbidden.is_empty() && !nodes.has_nominations() {
             return None;
         }
-        Some(Box::new(move |node| required.judge(pod, node)))
+        Some(Box::new(move |node| match required.judge(pod, node) {
+            Verdict::Fits => judge_nominated(pod, node, &nodes.namespaces),
+            refused => refused,
+        }))
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, pod: &PodInfo) -> bool {

@@ -24,7 +24,7 @@ pub use node_unschedulable::NodeUnschedulable;
 pub use node_volume_limits::NodeVolumeLimits;
 pub use pod_topology_spread::PodTopologySpread;
 pub use taint_toleration::TaintToleration;
-pub use volume_binding::VolumeBinding;
+pub use volume_binding::{VolumeBinding, choose_volumes};
 pub use volume_restrictions::VolumeRestrictions;
 pub use volume_zone::VolumeZone;
 

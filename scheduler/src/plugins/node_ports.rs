@@ -26,7 +26,9 @@ impl Filter for NodePorts {
         Some(Box::new(|node: &NodeState| {
             if meets_the_cluster(pod, &node.info) {
                 Verdict::unresolvable(REASON)
-            } else if node.pods.values().any(|other| conflict(pod, other)) {
+            } else if node.pods.values().any(|other| conflict(pod, other))
+                || node.nominated_before(pod).any(|other| conflict(pod, other))
+            {
                 Verdict::unschedulable(REASON)
             } else {
                 Verdict::Fits

@@ -39,12 +39,7 @@ fn fit(pod: &PodInfo, node: &NodeState) -> Verdict {
     let mut reasons: Vec<Reason> = Vec::new();
     let mut never = false;
     // Room that a preemption made belongs to the pod it was made for.
-    let holds = |other: &&std::sync::Arc<PodInfo>| {
-        other.uid != pod.uid
-            && other.priority >= pod.priority
-            && !node.pods.contains_key(&other.uid)
-    };
-    let nominated: Vec<_> = node.nominated.iter().filter(holds).collect();
+    let nominated: Vec<&PodInfo> = node.nominated_before(pod).collect();
     if (node.pods.len() + nominated.len()) as i64 + 1 > node.info.allowed_pods {
         reasons.push("Too many pods".into());
     }

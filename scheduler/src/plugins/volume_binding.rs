@@ -1,5 +1,6 @@
 //! VolumeBinding: a pod goes where its volumes are, or where they can be had.
 
+use skiff_proto::ObjectKey;
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, StorageClass};
 use skiff_proto::storage::{
     LOCAL, Reach, class_of, fitting, is_bound, is_held, is_made_for, node_path, not_made_for_pod,
@@ -29,6 +30,33 @@ enum Need<'a> {
     Find(&'a PersistentVolumeClaim, Vec<(&'a PersistentVolume, Reach)>),
 }
 
+/// A claim, and the name of the existing volume that it gets.
+type Choice<'a> = (&'a PersistentVolumeClaim, &'a str);
+
+fn key(claim: &PersistentVolumeClaim) -> ObjectKey {
+    ObjectKey::new(&*claim.metadata.namespace, &*claim.metadata.name)
+}
+
+fn needs<'a>(pod: &'a PodInfo, storage: &'a Storage) -> Vec<Need<'a>> {
+    let claims = storage.claims(pod).filter_map(|(_, claim)| claim);
+    let mut needs: Vec<Need<'a>> = claims.map(|claim| Need::of(claim, storage)).collect();
+    needs.sort_by_key(Need::size);
+    needs
+}
+
+/// The existing volumes that the pod's unbound claims get on a node that has passed the filter.
+pub fn choose_volumes(
+    pod: &PodInfo,
+    storage: &Storage,
+    node: &NodeInfo,
+) -> Vec<(ObjectKey, String)> {
+    let mut taken = Vec::new();
+    for need in &needs(pod, storage) {
+        need.judge(storage, node, &mut taken);
+    }
+    taken.into_iter().map(|(claim, volume)| (key(claim), volume.to_owned())).collect()
+}
+
 /// One that has no volume for good.
 fn unbound(claim: &Claim) -> Option<&PersistentVolumeClaim> {
     claim.open.as_deref().filter(|claim| !is_bound(claim))
@@ -39,7 +67,7 @@ impl<'a> Need<'a> {
         let Some(claim) = unbound(claim) else {
             return Self::Reach(storage.volume(&claim.volume).map(|volume| &volume.reach));
         };
-        let volumes = fitting(claim, storage.open_volumes());
+        let volumes = fitting(claim, storage.open_volumes(&key(claim)));
         Self::Find(claim, volumes.map(|volume| (volume, Reach::of(volume))).collect())
     }
 
@@ -52,7 +80,7 @@ impl<'a> Need<'a> {
     }
 
     /// `taken` are the volumes that the pod's other claims will have there.
-    fn judge(&self, storage: &Storage, node: &NodeInfo, taken: &mut Vec<&'a str>) -> Verdict {
+    fn judge(&self, storage: &Storage, node: &NodeInfo, taken: &mut Vec<Choice<'a>>) -> Verdict {
         let (name, labels) = (&*node.name, &node.labels);
         let (claim, volumes) = match self {
             Self::Reach(None) => return Verdict::unresolvable(NO_VOLUME),
@@ -65,11 +93,15 @@ impl<'a> Need<'a> {
             Self::Find(claim, volumes) => (claim, volumes),
         };
         let there = volumes.iter().filter(|(volume, reach)| {
-            !taken.contains(&&*volume.metadata.name) && reach.has(name, labels)
+            taken.iter().all(|(_, other)| *other != volume.metadata.name) && reach.has(name, labels)
         });
         if let Some((volume, _)) = there.min_by_key(|(volume, _)| rank(volume, claim)) {
-            taken.push(&volume.metadata.name);
+            taken.push((claim, &volume.metadata.name));
             return Verdict::Fits;
+        }
+        // Another pod's binding is about to give the claim a volume elsewhere.
+        if storage.reserved_for(&key(claim)).is_some() {
+            return Verdict::required(false, NONE_FREE);
         }
         match storage.class(class_of(claim)).filter(|class| is_made_for(class, labels)) {
             Some(class) if class.provisioner == LOCAL => judge_local(storage, class, claim, node),
@@ -155,12 +187,10 @@ impl Filter for VolumeBinding {
 
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let storage = &nodes.storage;
-        let claims = storage.claims(pod).filter_map(|(_, claim)| claim);
-        let mut needs: Vec<Need<'a>> = claims.map(|claim| Need::of(claim, storage)).collect();
+        let needs = needs(pod, storage);
         if needs.is_empty() {
             return None;
         }
-        needs.sort_by_key(Need::size);
         Some(Box::new(move |node| {
             let mut taken = Vec::new();
             let mut verdicts = needs.iter().map(|need| need.judge(storage, &node.info, &mut taken));

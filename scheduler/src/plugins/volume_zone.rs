@@ -13,6 +13,12 @@ const CONFLICT: &str = "node(s) had no available volume zone";
 /// Between the zones of one that is in several.
 const DELIMITER: &str = "__";
 
+/// An older volume may have a beta label, which nodes no longer have.
+fn current_key(key: &str) -> &'static str {
+    let [zone, region, ..] = ZONES;
+    if key.ends_with("/zone") { zone } else { region }
+}
+
 impl Filter for VolumeZone {
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let storage = &nodes.storage;
@@ -28,7 +34,8 @@ impl Filter for VolumeZone {
             // A node that is nowhere is everywhere.
             let is_somewhere = ZONES.iter().any(|key| node.topology(key).is_some());
             let is_in = |node: &NodeState, (key, values): &(&str, BTreeSet<&str>)| {
-                node.topology(key).is_some_and(|value| values.contains(value))
+                let value = node.topology(key).or_else(|| node.topology(current_key(key)));
+                value.is_some_and(|value| values.contains(value))
             };
             let fits = !is_somewhere || places.iter().all(|place| is_in(node, place));
             Verdict::required(fits, CONFLICT)
