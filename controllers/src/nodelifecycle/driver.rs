@@ -37,6 +37,8 @@ pub struct NodeLifecycleController {
     zones: Mutex<HashMap<String, Zone>>,
     /// When a node of this zone was last given up.
     given_up: Mutex<HashMap<String, Instant>>,
+    /// When a pod was bound to a node that had a `NoExecute` taint.
+    arrivals: Mutex<HashMap<ObjectKey, Instant>>,
 }
 
 /// By our own clock, so that a node's clock does not matter.
@@ -60,6 +62,7 @@ impl NodeLifecycleController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
+            arrivals: Mutex::default(),
             queue: Queue::new(),
             recorder: context.recorder("node-controller"),
             grace: context.config.node_monitor_grace,
@@ -138,7 +141,10 @@ impl NodeLifecycleController {
 
     /// A pod that comes to a tainted node, or changes what it tolerates.
     fn pod_changed(&self, change: &Change<'_, PodView>) {
-        let Some(new) = change.new.filter(|pod| !pod.value.node_name.is_empty()) else { return };
+        let Some(new) = change.new.filter(|pod| !pod.value.node_name.is_empty()) else {
+            self.arrivals.lock().remove(change.key);
+            return;
+        };
         let same = change.old.is_some_and(|old| {
             old.value.node_name == new.value.node_name
                 && old.value.tolerations == new.value.tolerations
@@ -150,6 +156,9 @@ impl NodeLifecycleController {
         let key = ObjectKey::new("", &*new.value.node_name);
         let Some(node) = self.caches.nodes.get(&key) else { return };
         let tainted = node.value.spec.taints.iter().any(|taint| taint.effect == NO_EXECUTE);
+        if tainted && change.old.is_none_or(|old| old.value.node_name != new.value.node_name) {
+            self.arrivals.lock().insert(change.key.clone(), Instant::now());
+        }
         if tainted || !is_ready(&node) {
             self.queue.add(key);
         }
@@ -210,6 +219,7 @@ impl NodeLifecycleController {
             silent_in,
             may_evict,
             evicts_from: &|taint| self.evicts_from(name, taint, started, now).into_std(),
+            arrived: &|pod| self.arrivals.lock().get(&pod.object.key()).map(|at| at.into_std()),
             now: SystemTime::now(),
             monotonic_now: now.into_std(),
         };

@@ -18,6 +18,8 @@ pub struct Observed<'a> {
     pub may_evict: bool,
     /// The time from which tolerations of a `NoExecute` taint count.
     pub evicts_from: &'a dyn Fn(&Taint) -> Instant,
+    /// When a pod was bound to the node, if the node was tainted then. Its tolerations count from that time.
+    pub arrived: &'a dyn Fn(&Pod) -> Option<Instant>,
     /// For timestamps.
     pub now: SystemTime,
     /// For tolerations, which must not expire because the system clock is set.
@@ -67,6 +69,11 @@ pub fn plan(observed: &Observed<'_>, pods: impl FnOnce() -> Vec<Pod>) -> Plan {
         let dated: Vec<Since<'_>> =
             no_execute.map(|taint| Since { taint, since: (observed.evicts_from)(taint) }).collect();
         for pod in pods() {
+            let arrived = (observed.arrived)(&pod);
+            let dated = Vec::from_iter(dated.iter().map(|&Since { taint, since }| Since {
+                taint,
+                since: arrived.map_or(since, |arrived| arrived.max(since)),
+            }));
             let next = judge(&pod, unknown, &dated, observed.monotonic_now, &mut actions);
             recheck = recheck.into_iter().chain(next).min();
         }
@@ -143,6 +150,7 @@ mod tests {
             silent_in: Duration::from_secs(silent_in),
             may_evict,
             evicts_from: &|_| monotonic_now,
+            arrived: &|_| None,
             now,
             monotonic_now,
         };
@@ -212,6 +220,26 @@ mod tests {
             {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": "2023-12-31T23:00:00Z"}]);
         let plan = run(&node("True", taints), 40, true, vec![tenant("a", json!([]))]);
         assert_eq!(plan.actions, [Action::SetTaints(vec![])]);
+    }
+
+    #[test]
+    fn a_toleration_counts_from_the_arrival_of_a_later_pod() {
+        let node = node("True", json!([{"key": "drain", "effect": "NoExecute"}]));
+        let tainted = Instant::now();
+        let after = |seconds| tainted + Duration::from_secs(seconds);
+        let observed = Observed {
+            node: &node,
+            silent_in: Duration::from_secs(40),
+            may_evict: true,
+            evicts_from: &|_| tainted,
+            arrived: &|_| Some(after(3590)),
+            now: SystemTime::UNIX_EPOCH,
+            monotonic_now: after(3600),
+        };
+        let tolerations = json!([{"operator": "Exists", "tolerationSeconds": 30}]);
+        let late = pod(json!({"metadata": {"name": "late"}, "spec": {"tolerations": tolerations}}));
+        let expected = Plan { actions: Vec::new(), recheck: Some(Duration::from_secs(20)) };
+        assert_eq!(plan(&observed, || vec![late]), expected);
     }
 
     #[test]
