@@ -150,6 +150,51 @@ async fn pods_are_adopted_released_and_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_owner_in_another_namespace_is_absent_except_for_an_object_from_before_the_upgrade() {
+    let api = FakeApi::late(Duration::from_millis(1));
+    api.put(&resource::NAMESPACES, object("Namespace", "", "kube-system", json!({})));
+    let owner =
+        api.put(&resource::CONFIG_MAPS, object("ConfigMap", "kube-system", "owner", json!({})));
+    let dependent = |name: &str| {
+        let mut dependent = object("ConfigMap", "shop", name, json!({}));
+        dependent["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner.uid()}]);
+        dependent
+    };
+    let exists = |api: &FakeApi, name| !api.value(&resource::CONFIG_MAPS, "shop", name).is_null();
+    api.put(&resource::CONFIG_MAPS, dependent("earlier"));
+    let cluster = Cluster::start_on(api.clone(), Config::default()).await;
+    api.until("the Event", |api| {
+        api.all(&resource::EVENTS).iter().any(|event| event["reason"] == "OwnerRefInvalidNamespace")
+    })
+    .await;
+    // Creation times are whole seconds.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    api.put(&resource::CONFIG_MAPS, dependent("later"));
+    api.until("the later one is collected", |api| !exists(api, "later")).await;
+    assert!(exists(&api, "earlier"));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_slices_of_a_service_that_a_finalizer_holds_follow_its_pods() {
+    let cluster = Cluster::start(1, Config::default()).await;
+    let api = &cluster.api;
+    node(api, "n1");
+    let spec = json!({"clusterIP": "10.43.0.9", "selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]});
+    let mut service = object("Service", "shop", "web", spec);
+    service["metadata"]["finalizers"] = json!(["example.test/hold"]);
+    api.put(&resource::SERVICES, service);
+    api.put(&resource::DEPLOYMENTS, deployment(2));
+    api.until("two addresses", |api| addresses(api) == 2).await;
+    let service = Target::one(&resource::SERVICES, "shop", "web");
+    api.delete(&service, &DeleteOptions::default()).await.expect("deleted");
+    api.edit(&web(), |deployment| deployment["spec"]["replicas"] = 1.into());
+    api.until("one address", |api| addresses(api) == 1).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn foreground_goes_last_and_orphans_stay() {
     let cluster = Cluster::start(1, Config::default()).await;
     let api = &cluster.api;

@@ -119,6 +119,10 @@ pub const API_SERVER_NAME: &str = "skiff-apiserver";
 /// API server denies the review if it would reject that certificate.
 pub const CLIENT_CERTIFICATE_EXTRA: &str = "skiff.io/client-certificate";
 
+/// An annotation of the namespace `kube-system`. An object from before this time is not collected for having an
+/// owner in another namespace, because versions up to 0.1.3 kept such objects.
+pub const CHECK_OWNER_NAMESPACES_SINCE: &str = "skiff.dev/check-owner-namespaces-since";
+
 /// An annotation of the namespace `kube-system`. If it is `true`, each controller acts as its own
 /// service account.
 pub const USE_SERVICE_ACCOUNT_CREDENTIALS: &str = "skiff.io/use-service-account-credentials";

@@ -201,6 +201,8 @@ impl Defaults {
                 let enabled = self.registry.config.use_service_account_credentials.unwrap_or(true);
                 namespace["metadata"]["annotations"]
                     [skiff_proto::USE_SERVICE_ACCOUNT_CREDENTIALS] = enabled.to_string().into();
+                namespace["metadata"]["annotations"][skiff_proto::CHECK_OWNER_NAMESPACES_SINCE] =
+                    "1970-01-01T00:00:00Z".into();
             }
             made = made.and(self.ensure(&NAMESPACES, "", name, namespace).await);
         }

@@ -56,7 +56,7 @@ impl Reconcile for EndpointSliceController {
             // Its slices go with their owner.
             return Ok(Activation::default());
         };
-        if !members::selects_pods(&self.cluster_dns, &service) || service.object.is_terminating() {
+        if !members::selects_pods(&self.cluster_dns, &service) {
             return Ok(Activation::default());
         }
         if self.slices.is_behind(key) {
@@ -77,7 +77,11 @@ impl Reconcile for EndpointSliceController {
         );
         let node = |name: &str| self.caches.nodes.named(name);
         let (count, serves) = (pods.len(), pods.iter().any(|pod| pod.value.ready));
-        let actions = plan::plan(Observed { service: &service, pods, slices, node: &node });
+        let mut actions = plan::plan(Observed { service: &service, pods, slices, node: &node });
+        // A new slice would hold up the Service's deletion in the foreground.
+        if service.object.is_terminating() {
+            actions.retain(|action| !matches!(action, plan::Action::Create(_)));
+        }
         if !actions.is_empty() {
             self.services.wrote(key, count, serves);
         }

@@ -2,28 +2,38 @@
 //! goes, the server is asked about the object and about owners that the graph lacks.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use serde_json::Value;
+use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Target};
 use skiff_proto::status::reason;
-use skiff_proto::{Object, OwnerReference};
+use skiff_proto::{CHECK_OWNER_NAMESPACES_SINCE, Object, OwnerReference, Timestamp, resource};
 
 use super::plan::{self, Action, Observed, Owner};
 use crate::context::Context;
 use crate::graph::{FOREGROUND, Feed, ORPHAN, OwnerState, Suspect, Uid};
 use crate::ownership;
+use crate::stored_time::unless_in_future;
 use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer, remove_finalizer};
 
 pub struct GarbageCollector {
     writer: Writer,
     feed: Arc<Feed>,
+    recorder: Recorder,
+    started: Timestamp,
 }
 
 impl GarbageCollector {
     pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let Context { writer, feed, .. } = context;
-        let controller = Arc::new(Self { writer: writer.clone(), feed: feed.clone() });
+        let controller = Arc::new(Self {
+            writer: writer.clone(),
+            feed: feed.clone(),
+            recorder: context.recorder("garbage-collector-controller"),
+            started: Timestamp::seconds(SystemTime::now()),
+        });
         Workers::new("garbage-collector", &controller, &controller.feed.suspects)
     }
 
@@ -41,7 +51,48 @@ impl GarbageCollector {
         Ok(live.map(|object| (target, object)))
     }
 
-    async fn owner(&self, namespace: &str, owner: &OwnerReference) -> Result<Owner> {
+    /// True if a version that allowed owners in other namespaces may have stored the object.
+    /// In an upgraded cluster, the first call records when that ended.
+    async fn predates_namespace_check(&self, object: &Object) -> Result<bool> {
+        let system = Target::one(&resource::NAMESPACES, "", "kube-system");
+        let Some(system) = self.writer.find(&system).await? else { return Ok(true) };
+        let metadata = &system.parse::<Value>().unwrap_or_default()["metadata"];
+        let recorded = metadata["annotations"][CHECK_OWNER_NAMESPACES_SINCE].as_str();
+        let recorded = recorded.and_then(Timestamp::parse);
+        if recorded.is_none() {
+            let record = |namespace: &mut Value| {
+                let annotations = &mut namespace["metadata"]["annotations"];
+                annotations[CHECK_OWNER_NAMESPACES_SINCE] = self.started.to_string().into();
+            };
+            self.writer.update(&resource::NAMESPACES, &system, record).await?;
+        }
+        let created = unless_in_future(object.index.metadata.creation_timestamp, SystemTime::now());
+        Ok(created.is_none_or(|created| created <= recorded.unwrap_or(self.started)))
+    }
+
+    /// Reports an owner in another namespace. Returns true if the reference counts as absent.
+    async fn is_invalid(&self, dependent: &Object, owner: &OwnerReference) -> Result<bool> {
+        if !self.feed.graph().is_elsewhere(&owner.uid, dependent.namespace()) {
+            return Ok(false);
+        }
+        let (is_invalid, consequence) = if dependent.namespace().is_empty() {
+            (false, "A cluster-scoped object cannot have such an owner")
+        } else if self.predates_namespace_check(dependent).await? {
+            (false, "The object is kept because an earlier version stored it. Remove the reference")
+        } else {
+            (true, "It counts as absent")
+        };
+        let OwnerReference { kind, name, .. } = owner;
+        let message = format!("The owner {kind} {name} is in another namespace. {consequence}.");
+        self.recorder.warning(&reference(dependent), "OwnerRefInvalidNamespace", message);
+        Ok(is_invalid)
+    }
+
+    async fn owner(&self, dependent: &Object, owner: &OwnerReference) -> Result<Owner> {
+        if self.is_invalid(dependent, owner).await? {
+            return Ok(Owner::Dangling);
+        }
+        let namespace = dependent.namespace();
         match self.feed.graph().owner_state(&owner.uid) {
             Some(OwnerState::Present) => return Ok(Owner::Solid),
             Some(OwnerState::WaitingForDependents) => return Ok(Owner::Waiting),
@@ -135,7 +186,7 @@ impl Reconcile for GarbageCollector {
         };
         let mut owners = Vec::new();
         for owner in &live.index.metadata.owner_references {
-            owners.push((owner.uid.clone(), self.owner(live.namespace(), owner).await?));
+            owners.push((owner.uid.clone(), self.owner(&live, owner).await?));
         }
         let dependents = self.feed.graph().dependents(uid);
         let observed = Observed {

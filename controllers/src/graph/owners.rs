@@ -103,6 +103,12 @@ impl Graph {
         })
     }
 
+    /// True if the owner exists in a namespace, and that is not the dependent's.
+    pub fn is_elsewhere(&self, owner: &str, dependent_namespace: &str) -> bool {
+        let namespace = self.nodes.get(owner).map(|owner| &*owner.key.namespace);
+        namespace.is_some_and(|namespace| !namespace.is_empty() && namespace != dependent_namespace)
+    }
+
     pub fn dependents(&self, uid: &str) -> Vec<Dependent> {
         let uids = self.dependents.get(uid).into_iter().flatten();
         let mut dependents: Vec<Dependent> = uids
@@ -223,7 +229,10 @@ impl Graph {
         if node.terminating {
             return node.foreground || node.orphan;
         }
-        let present = |o: &Owner| self.owner_state(&o.uid) == Some(OwnerState::Present);
+        let present = |o: &Owner| {
+            self.owner_state(&o.uid) == Some(OwnerState::Present)
+                && !self.is_elsewhere(&o.uid, &node.key.namespace)
+        };
         !node.owners.iter().all(present)
     }
 }
