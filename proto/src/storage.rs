@@ -352,7 +352,8 @@ pub fn reaches(volume: &PersistentVolume, node: &str, labels: &Labels) -> bool {
     Reach::of(volume).has(node, labels)
 }
 
-/// The volume that is kept for a claim; else the smallest free one that fits.
+/// The volume that is kept for a claim; else the smallest free one that fits. Without a node, fewer access modes
+/// count first, so that a shared volume stays free for a claim that needs it.
 pub fn matching<'a>(
     claim: &PersistentVolumeClaim,
     volumes: impl IntoIterator<Item = &'a PersistentVolume>,
@@ -363,7 +364,12 @@ pub fn matching<'a>(
         Topology::Any => true,
         Topology::WaitsForConsumer => is_kept_for(volume, claim),
     };
-    fitting(claim, volumes).filter(in_reach).min_by_key(|volume| rank(volume, claim))
+    fitting(claim, volumes).filter(in_reach).min_by_key(|volume| {
+        let (is_free, size, name) = rank(volume, claim);
+        let modes =
+            if matches!(topology, Topology::Any) { volume.spec.access_modes.len() } else { 0 };
+        (is_free, modes, size, name)
+    })
 }
 
 /// Of several volumes that fit, a claim gets the one of the lowest rank.
@@ -458,6 +464,15 @@ mod tests {
         let volume = json!({"metadata": {"name": name, "labels": {"disk": name}}, "spec": spec,
                             "status": {"phase": "Available"}});
         serde_json::from_value(volume).expect("a volume")
+    }
+
+    #[test]
+    fn a_shared_volume_is_taken_last() {
+        let shared = json!({"accessModes": ["ReadWriteOnce", "ReadWriteMany"]});
+        let volumes = [volume("shared", "5Gi", shared), volume("single", "10Gi", json!({}))];
+        let claim = claim(json!({"accessModes": ["ReadWriteOnce"]}));
+        let found = matching(&claim, &volumes, Topology::Any).expect("a volume");
+        assert_eq!(found.metadata.name, "single");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use skiff_proto::Timestamp;
 
 /// After a decision: whoever asked has read it.
 const DECIDED: Duration = Duration::from_secs(3600);
-/// While nobody has decided.
+/// While nobody has decided, or the signer has not issued the certificate.
 const PENDING: Duration = Duration::from_secs(24 * 3600);
 
 /// How long it stays; zero: not at all.
@@ -18,7 +18,11 @@ pub fn left(request: &Value, now: SystemTime) -> Duration {
         let known = ["Approved", "Denied", "Failed"].iter().any(|kind| condition["type"] == *kind);
         time(&condition["lastUpdateTime"]).filter(|_| known)
     });
+    let mut conditions = request["status"]["conditions"].as_array().into_iter().flatten();
+    let is_refused = conditions.any(|one| one["type"] == "Denied" || one["type"] == "Failed");
+    let waits_for_signer = !is_refused && request["status"]["certificate"].is_null();
     let (since, limit) = match decided.max() {
+        Some(approved) if waits_for_signer => (Some(approved), PENDING),
         Some(decided) => (Some(decided), DECIDED),
         None => (time(&request["metadata"]["creationTimestamp"]), PENDING),
     };
@@ -41,6 +45,10 @@ mod tests {
         let decided = |seconds| json!([{"type": "Denied", "lastUpdateTime": at(seconds)}]);
         assert_eq!(left(&request(decided(99_000)), now).as_secs(), 2_600);
         assert_eq!(left(&request(decided(96_400)), now), Duration::ZERO);
+        let mut approved = request(json!([{"type": "Approved", "lastUpdateTime": at(99_000)}]));
+        assert_eq!(left(&approved, now).as_secs(), 85_400);
+        approved["status"]["certificate"] = json!("AA==");
+        assert_eq!(left(&approved, now).as_secs(), 2_600);
         let other = json!([{"type": "Seen", "lastUpdateTime": at(0)}]);
         assert_eq!(left(&request(other), now).as_secs(), 76_400);
     }
