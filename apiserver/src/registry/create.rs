@@ -26,7 +26,7 @@ const MAX_GENERATED_NAMES: usize = 8;
 impl Registry {
     pub(super) async fn create(
         &self,
-        request: WriteRequest<'_>,
+        mut request: WriteRequest<'_>,
         json: &[u8],
     ) -> Result<Arc<Object>, Status> {
         let mut names = 0;
@@ -39,6 +39,9 @@ impl Registry {
                     if is_generated
                         && status.is_already_exists()
                         && names < MAX_GENERATED_NAMES => {}
+                Err(status) if request.ownership.may_drop_after(&status) => {
+                    request.ownership = Ownership::Dropped;
+                }
                 result => return result,
             }
         }

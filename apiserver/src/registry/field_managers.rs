@@ -12,6 +12,7 @@ use serde_json::Value;
 use skiff_client::WriteOptions;
 use skiff_kinds::KindRef;
 use skiff_kinds::apply::{self, Writer};
+use skiff_proto::status::reason;
 use skiff_proto::{Status, Timestamp};
 
 use super::options::MAX_MANAGER_BYTES;
@@ -27,6 +28,8 @@ pub enum Ownership<'a> {
     Changes(&'a str),
     /// The object says it itself: it is what an apply has made.
     Applied,
+    /// The object is stored without `managedFields`, because it is too large with them.
+    Dropped,
 }
 
 /// The name that a writer goes by: its own, else that of its user, such as
@@ -57,15 +60,20 @@ impl Ownership<'_> {
     ) -> Result<(Value, Vec<String>), Status> {
         match self {
             Self::Applied => kind.decode_keeping_nulls(json, options.field_validation),
-            Self::Changes(_) => kind.decode(json, options.field_validation),
+            Self::Changes(_) | Self::Dropped => kind.decode(json, options.field_validation),
         }
+    }
+
+    /// True if a write that failed like this may succeed with `Dropped`. An apply needs its entries.
+    pub fn may_drop_after(self, failure: &Status) -> bool {
+        matches!(self, Self::Changes(_)) && failure.is(reason::REQUEST_ENTITY_TOO_LARGE)
     }
 
     /// The entries of an object about to be made; `given` are those that it came with.
     pub fn of_new(self, kind: &KindRef, object: &mut Value, given: Option<Value>) -> Option<Value> {
         match self {
             Self::Applied => given,
-            Self::Changes("") => None,
+            Self::Changes("") | Self::Dropped => None,
             Self::Changes(manager) => apply::update(kind, None, object, &writer(manager, "")),
         }
     }
@@ -81,6 +89,7 @@ impl Ownership<'_> {
     ) -> Option<Value> {
         match self {
             Self::Applied => take(new),
+            Self::Dropped => None,
             Self::Changes(manager) => {
                 apply::update(kind, Some(old), new, &writer(manager, subresource))
             }

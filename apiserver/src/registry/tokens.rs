@@ -35,6 +35,13 @@ impl Registry {
         let account = self.storage.read(target).await?;
         let admission = write.admission(Operation::Create, ObjectKind::Review(&TOKEN_REQUEST));
         let mut request = self.mutate_body(&admission, decoded).await?;
+        let (wanted, uid) = (crate::meta::text(&request, "uid"), account.object.uid());
+        if !wanted.is_empty() && wanted != uid {
+            let why = format!(
+                "the UID in the token request ({wanted}) does not match the UID of the service account ({uid})"
+            );
+            return Err(Status::conflict(target.kind.resource(), target.name, &why));
+        }
         let seconds = request["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
         check_seconds(target.name, seconds)?;
         self.admission.chain.validate(&admission, &request).await?;

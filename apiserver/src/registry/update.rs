@@ -10,7 +10,7 @@ use skiff_proto::{Object, Status};
 
 use super::Registry;
 use super::create::check_namespace;
-use super::field_managers;
+use super::field_managers::{self, Ownership};
 use super::guaranteed_update::{GuaranteedUpdate, Next, Reads, Seen};
 use super::patch::keep_equivalent_templates;
 use super::request::WriteRequest;
@@ -56,6 +56,21 @@ impl Registry {
     }
 
     pub(super) async fn update_with(
+        &self,
+        mut request: WriteRequest<'_>,
+        transform: &mut Transform<'_>,
+    ) -> Result<Arc<Object>, Status> {
+        loop {
+            match self.try_update(request, transform).await {
+                Err(status) if request.ownership.may_drop_after(&status) => {
+                    request.ownership = Ownership::Dropped;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_update(
         &self,
         request: WriteRequest<'_>,
         transform: &mut Transform<'_>,

@@ -160,6 +160,26 @@ fn existing_tokens_stay_valid_with_other_issuers_and_audiences() {
 }
 
 #[tokio::test]
+async fn a_request_for_an_earlier_account_of_the_same_name_gets_no_token() {
+    let server = Server::with(Config {
+        tokens: Some(Arc::new(issuer(&openssl(P256), Options::default()))),
+        ..Config::default()
+    })
+    .await;
+    let account =
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "bot"}});
+    let account = server.create(&SERVICE_ACCOUNTS, "default", account).await.unwrap();
+    for (uid, error) in [(account.uid(), None), ("earlier", Some(409))] {
+        let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
+                             "metadata": {"uid": uid}, "spec": {}});
+        let target = one(&SERVICE_ACCOUNTS, "bot").subresource("token");
+        let body = Bytes::from(request.to_string());
+        let result = server.api.create(&target, body, &WriteOptions::default()).await;
+        assert_eq!(result.err().map(|status| status.code), error);
+    }
+}
+
+#[tokio::test]
 async fn only_the_token_that_admission_mounts_is_extended() {
     for disable_extension in [false, true] {
         let issuer = issuer(&openssl(P256), Options { disable_extension, ..Options::default() });

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Patch, Target, WriteOptions};
 use skiff_proto::resource::{
-    CONFIG_MAPS, DEPLOYMENTS, INGRESS_CLASSES, INGRESSES, PERSISTENT_VOLUME_CLAIMS,
+    CONFIG_MAPS, DEPLOYMENTS, INGRESS_CLASSES, INGRESSES, NODES, PERSISTENT_VOLUME_CLAIMS,
     PERSISTENT_VOLUMES, PODS,
 };
 
@@ -193,6 +193,42 @@ async fn a_pod_is_bound_once() {
         again.message,
         r#"Operation cannot be fulfilled on pods/binding "web": pod web is already assigned to node "n1""#
     );
+}
+
+#[tokio::test]
+async fn a_pod_gets_the_zone_and_region_of_its_node() {
+    let server = Server::start().await;
+    let place = [("topology.kubernetes.io/zone", "z"), ("topology.kubernetes.io/region", "r")];
+    let labels = json!({place[0].0: "z", place[1].0: "r", "disk": "ssd"});
+    let node =
+        json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": labels}});
+    server.create(&NODES, "", node).await.unwrap();
+    server.pod("web").await;
+    let mut assigned = pod("assigned");
+    assigned["spec"]["nodeName"] = json!("n1");
+    let created = server.create(&PODS, "default", assigned).await.unwrap();
+    for pod in [server.bind("web", "n1").await.unwrap(), created] {
+        for (key, value) in place {
+            assert_eq!(pod.labels().get(key).map(String::as_str), Some(value));
+        }
+        assert!(!pod.labels().contains_key("disk"));
+    }
+}
+
+#[tokio::test]
+async fn an_object_that_is_too_large_with_its_managed_fields_is_stored_without_them() {
+    let server = Server::start().await;
+    let data: serde_json::Map<_, _> =
+        (0..10_000).map(|number| (format!("{number:076}"), json!("v"))).collect();
+    let mut large = config_map("large", "");
+    large["data"] = json!(data);
+    let created = server.create(&CONFIG_MAPS, "default", large).await.unwrap();
+    server.config_map("small", "").await;
+    let grown = server.merge(&one(&CONFIG_MAPS, "small"), json!({"data": data})).await.unwrap();
+    for stored in [value(&created), value(&grown)] {
+        assert!(stored["data"].as_object().unwrap().len() >= data.len());
+        assert!(stored["metadata"]["managedFields"].is_null());
+    }
 }
 
 #[tokio::test]

@@ -7,11 +7,12 @@ use skiff_proto::status::{Cause, Details, reason};
 use skiff_proto::{Resource, Status, Timestamp};
 
 use super::decode::{Identity, decode_as};
-use super::validation::text;
+use super::validation::{Errors, text};
 use crate::builtin::core::pod::APP_ARMOR_ANNOTATION;
-use crate::builtin::shared::meta::OBJECT_META;
+use crate::builtin::shared::meta::{self, OBJECT_META};
 use crate::builtin::shared::references::OBJECT_REFERENCE;
 use crate::field_table::tables;
+use crate::path::Path;
 
 tables! {
     // The body of `pods/NAME/binding`.
@@ -36,6 +37,7 @@ pub struct Binding {
     /// Empty: any pod of that name.
     pub uid: String,
     annotations: Map<String, Value>,
+    labels: Map<String, Value>,
 }
 
 impl Binding {
@@ -74,7 +76,14 @@ impl Binding {
             let message = "Forbidden: may only be set when the pod is created".to_owned();
             return Err(invalid(metadata, &field, "FieldValueForbidden", message));
         }
+        let labels = metadata["labels"].as_object();
+        let mut errors = Errors::default();
+        meta::labels(&mut errors, &Path::ROOT.field("metadata").field("labels"), labels);
+        if let Some(error) = errors.into_vec().into_iter().next() {
+            return Err(invalid(metadata, &error.field, error.reason, error.message));
+        }
         Ok(Self {
+            labels: labels.cloned().unwrap_or_default(),
             name: text(metadata, "name").to_owned(),
             node: text(target, "name").to_owned(),
             uid: text(metadata, "uid").to_owned(),
@@ -113,6 +122,9 @@ impl Binding {
         pod["spec"]["nodeName"] = json!(self.node);
         for (key, value) in &self.annotations {
             pod["metadata"]["annotations"][key] = value.clone();
+        }
+        for (key, value) in &self.labels {
+            pod["metadata"]["labels"][key] = value.clone();
         }
         set_scheduled(&mut pod["status"], now);
         Ok(())

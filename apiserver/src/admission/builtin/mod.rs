@@ -18,6 +18,7 @@ mod runtime_class;
 mod service_account;
 mod service_cidr;
 mod storage_class;
+mod topology_labels;
 mod vertical_autoscaler;
 
 use std::sync::Arc;
@@ -51,6 +52,7 @@ static PLUGINS: &[(&dyn BuiltinPlugin, Option<&str>)] = &[
     (&mountable_secrets::MountableSecrets, Some("ServiceAccount")),
     (&priority::Priorities, Some("Priority")),
     (&runtime_class::Runtimes, Some("RuntimeClass")),
+    (&topology_labels::TopologyLabels, Some("PodTopologyLabels")),
     (&ingress_class::DefaultClass, Some("DefaultIngressClass")),
     (&storage_class::Claims, None),
     (&role_escalation::Escalation, None),

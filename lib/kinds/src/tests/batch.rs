@@ -190,8 +190,12 @@ fn what_may_change_of_a_job() {
     let mut suspended = job(json!({"suspend": true}));
     assert_eq!(changed(&suspended, place.clone()), [""; 0]);
     suspended["status"]["startTime"] = json!("2024-01-01T00:00:00Z");
-    assert_eq!(changed(&suspended, place), ["spec.template"]);
+    assert_eq!(changed(&suspended, place.clone()), ["spec.template"]);
+    suspended["status"]["conditions"] = json!([{"type": "Suspended", "status": "True"}]);
+    assert_eq!(changed(&suspended, place), [""; 0]);
     assert_eq!(with_cpu(&suspended), [""; 0]);
+    suspended["status"]["active"] = json!(1);
+    assert_eq!(with_cpu(&suspended), ["spec.template"]);
     let indexed = job(json!({"completionMode": "Indexed", "completions": 3, "parallelism": 3}));
     assert_eq!(changed(&indexed, json!({"completions": 5, "parallelism": 5})), [""; 0]);
     assert_eq!(changed(&indexed, json!({"completions": 5})), ["spec.completions"]);

@@ -225,8 +225,7 @@ pub(crate) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let root = Path::ROOT;
     let path = root.field("spec");
-    let is_suspended = flag(&old["spec"], "suspend");
-    let has_started = old["status"].get("startTime").is_some();
+    let is_at_rest = is_at_rest(old);
     let (new, old) = (&new["spec"], &old["spec"]);
     let completions = number(new, "completions");
     if !is_indexed(new) {
@@ -240,8 +239,8 @@ pub(crate) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
         errors.invalid(&path.field("completions"), completions, why);
     }
     let mut before = old["template"].clone();
-    if is_suspended {
-        allow_changes(&mut before, &new["template"], has_started);
+    if is_at_rest {
+        allow_changes(&mut before, &new["template"]);
     }
     errors.immutable(&path.field("template"), new.get("template"), Some(&before));
     for key in [
@@ -257,9 +256,19 @@ pub(crate) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
     errors.into_vec()
 }
 
+/// True if the Job is suspended and its controller has stopped its pods, or never started any.
+fn is_at_rest(job: &Value) -> bool {
+    let status = &job["status"];
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    let has_stopped = conditions.any(|one| one["type"] == "Suspended" && one["status"] == "True");
+    flag(&job["spec"], "suspend")
+        && (status.get("startTime").is_none() || has_stopped)
+        && number(status, "active").unwrap_or(0) == 0
+}
+
 /// Before a suspended Job goes on, a queue may say where its pods run and what they get: those
-/// fields of `old` become what they are in `new`. Where is settled with the first start.
-fn allow_changes(old: &mut Value, new: &Value, has_started: bool) {
+/// fields of `old` become what they are in `new`.
+fn allow_changes(old: &mut Value, new: &Value) {
     for list in ["containers", "initContainers"] {
         let pointer = format!("/spec/{list}");
         let containers = old.pointer_mut(&pointer).and_then(Value::as_array_mut);
@@ -271,9 +280,6 @@ fn allow_changes(old: &mut Value, new: &Value, has_started: bool) {
                 crate::rules::put(container, "resources", wanted.get("resources").cloned());
             }
         }
-    }
-    if has_started {
-        return;
     }
     for (above, keys) in [
         ("/metadata", &["labels", "annotations"][..]),

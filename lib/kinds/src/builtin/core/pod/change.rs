@@ -27,6 +27,9 @@ pub(super) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
     deadline(&mut errors, &path, new, old);
     tolerations(&mut errors, &path, new, old);
     gates(&mut errors, &path, new, old);
+    if !list(old, "schedulingGates").is_empty() {
+        node_affinity(&mut errors, &path, new, old);
+    }
     let changed = changed_fields(new, old);
     if !changed.is_empty() {
         let why = format!("{MAY_CHANGE}\nchanged: {}", changed.join(", "));
@@ -78,6 +81,31 @@ fn gates(errors: &mut Errors, path: &Path<'_>, new: &Value, old: &Value) {
     }
 }
 
+/// The required node affinity of a gated pod may only exclude more nodes.
+fn node_affinity(errors: &mut Errors, path: &Path<'_>, new: &Value, old: &Value) {
+    const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+    let [new, old] = [new, old]
+        .map(|spec| list(&spec["affinity"]["nodeAffinity"][REQUIRED], "nodeSelectorTerms"));
+    let affinity = path.field("affinity");
+    let node_affinity = affinity.field("nodeAffinity");
+    let required = node_affinity.field(REQUIRED);
+    let terms = required.field("nodeSelectorTerms");
+    if !old.is_empty() && new.len() != old.len() {
+        let why = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
+        return errors.invalid(&terms, new.to_vec(), why);
+    }
+    for (index, (new, old)) in new.iter().zip(old).enumerate() {
+        let keys = ["matchExpressions", "matchFields"];
+        // An empty term matches no node, so any requirement would widen it.
+        let is_empty = |term: &Value| keys.iter().all(|key| list(term, key).is_empty());
+        let keeps_all = keys.iter().all(|key| list(new, key).starts_with(list(old, key)));
+        if !keeps_all || is_empty(old) != is_empty(new) {
+            let why = "only additions are allowed (no mutations or deletions)";
+            errors.invalid(&terms.index(index), new.clone(), why);
+        }
+    }
+}
+
 /// The names of the spec's fields that changed though they may not.
 fn changed_fields(new: &Value, old: &Value) -> Vec<String> {
     let empty = Map::new();
@@ -98,6 +126,10 @@ fn changed_fields(new: &Value, old: &Value) -> Vec<String> {
         }
         // A pod that waits at a gate may still be told where to run.
         "nodeSelector" => gated && grown_map(new.get(name), old.get(name)),
+        "affinity" if gated => ["podAffinity", "podAntiAffinity"].iter().all(|key| {
+            let [new, old] = [&new, &old].map(|spec| spec.get(name).and_then(|all| all.get(key)));
+            new == old
+        }),
         _ => false,
     };
     let changed = |name: &&String| new.get(*name) != old.get(*name) && !may(name);
@@ -119,4 +151,43 @@ fn without_images(containers: Option<&Value>) -> Vec<Value> {
 fn grown_map(new: Option<&Value>, old: Option<&Value>) -> bool {
     let entries = old.and_then(Value::as_object).into_iter().flatten();
     entries.into_iter().all(|(key, value)| new.and_then(|n| n.get(key)) == Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each term requires the labels that are its letters.
+    fn requiring(terms: &[&str]) -> Value {
+        let term = |keys: &&str| {
+            let exists = |key: char| json!({"key": key, "operator": "Exists"});
+            json!({"matchExpressions": Vec::from_iter(keys.chars().map(exists))})
+        };
+        let terms = json!({"nodeSelectorTerms": Vec::from_iter(terms.iter().map(term))});
+        json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}})
+    }
+
+    #[test]
+    fn the_node_affinity_of_a_gated_pod_can_only_be_narrowed() {
+        let preferred =
+            json!({"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{}]}});
+        for (old, new, is_allowed) in [
+            (Value::Null, requiring(&["a", "b"]), true),
+            (requiring(&["a", "b"]), requiring(&["ac", "b"]), true),
+            (preferred, Value::Null, true),
+            (requiring(&["ab"]), requiring(&["a"]), false),
+            (requiring(&["a"]), requiring(&["a", "b"]), false),
+            (requiring(&[""]), requiring(&["a"]), false),
+            (requiring(&["a"]), Value::Null, false),
+            (Value::Null, json!({"podAffinity": {}}), false),
+        ] {
+            let gated = |affinity: &Value| json!({"spec": {"schedulingGates": [{"name": "g"}], "affinity": affinity}});
+            let errors = validate_change(&gated(&new), &gated(&old));
+            assert_eq!(errors.is_empty(), is_allowed, "{old} to {new}: {errors:?}");
+            let free = |affinity: &Value| json!({"spec": {"affinity": affinity}});
+            assert!(!validate_change(&free(&new), &free(&old)).is_empty(), "{old} to {new}");
+        }
+    }
 }

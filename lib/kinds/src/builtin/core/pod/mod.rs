@@ -257,6 +257,12 @@ fn validate_status(new: &Value, old: &Value) -> Vec<FieldError> {
         let first_path = hosts.index(0);
         errors.invalid(&first_path.field("ip"), first, "must be equal to `hostIP`");
     }
+    let nominated = text(status, "nominatedNodeName");
+    let is_new = !nominated.is_empty() && nominated != text(&old["status"], "nominatedNodeName");
+    if is_new && !text(&old["spec"], "nodeName").is_empty() {
+        let why = "may not be set on pods that are already bound to a node";
+        errors.forbidden(&path.field("nominatedNodeName"), why);
+    }
     errors.into_vec()
 }
 
@@ -274,6 +280,15 @@ mod tests {
         let expected = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
             "message": "Scheduling is blocked due to non-empty scheduling gates"}]);
         assert_eq!(gated["status"]["conditions"], expected);
+    }
+
+    #[test]
+    fn only_a_pod_without_a_node_can_be_nominated() {
+        for (node, is_allowed) in [("", true), ("n1", false)] {
+            let old = json!({"spec": {"nodeName": node}});
+            let new = json!({"spec": old["spec"], "status": {"nominatedNodeName": "n2"}});
+            assert_eq!(validate_status(&new, &old).is_empty(), is_allowed);
+        }
     }
 
     #[test]
