@@ -59,5 +59,5 @@ pub use clusterautoscaler::{
     Exec, Group as NodeGroup, Provider, Settings as Autoscaling, run as autoscale,
 };
 pub use config::acme::{Challenge as AcmeChallenge, ExternalAccount, Settings as Acme};
-pub use config::{Config, ConfigError, Pool, Range, longest_share};
+pub use config::{Config, ConfigError, Pool, Range, Selection, SelectionError, longest_share};
 pub use run::{ControllersError, run};

@@ -13,7 +13,7 @@ use crate::acme;
 use crate::apiservice::ApiServiceController;
 use crate::attachdetach::AttachDetachController;
 use crate::certificates::CertificateController;
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, Part};
 use crate::context::Context;
 use crate::cronjob::CronJobController;
 use crate::csi::CsiController;
@@ -121,51 +121,64 @@ async fn drain(tasks: &mut JoinSet<()>) {
     while tasks.join_next().await.is_some() {}
 }
 
-/// All controllers, subscribed to the caches: one line each.
+/// The selected controllers, subscribed to the caches: one line each.
 fn controllers(context: &Context) -> Vec<Arc<dyn Controller>> {
-    if context.config.deletion_only {
-        return vec![
-            NamespaceController::new(&context.of("namespace-controller")),
-            GarbageCollector::new(&context.of("generic-garbage-collector")),
-            VolumeController::new(&context.of("persistent-volume-binder")),
-        ];
+    let selected = &context.config.controllers;
+    let of = |account| context.of(account);
+    let mut controllers: Vec<Arc<dyn Controller>> = Vec::new();
+    let mut add = |part: Part, create: &dyn Fn() -> Arc<dyn Controller>| {
+        controllers.extend(selected.has(part).then(create));
+    };
+    let volume_part =
+        if selected.has(Part::VolumeBinder) { Part::VolumeBinder } else { Part::VolumeProtection };
+    // First: they settle their expectations before others act on the same events.
+    add(Part::ReplicaSet, &|| ReplicaSetController::replica_sets(&of("replicaset-controller")));
+    add(Part::ReplicationController, &|| {
+        ReplicaSetController::replication_controllers(&of("replication-controller"))
+    });
+    add(Part::StatefulSet, &|| StatefulSetController::new(&of("statefulset-controller")));
+    add(Part::DaemonSet, &|| DaemonSetController::new(&of("daemon-set-controller")));
+    add(Part::Job, &|| JobController::new(&of("job-controller")));
+    add(Part::Job, &|| StrayPods::new(&of("job-controller")));
+    add(Part::CronJob, &|| CronJobController::new(&of("cronjob-controller")));
+    add(Part::Disruption, &|| DisruptionController::new(&of("disruption-controller")));
+    add(Part::ResourceQuota, &|| QuotaController::new(&of("resourcequota-controller")));
+    add(Part::HorizontalAutoscaler, &|| {
+        AutoscalerController::new(&of("horizontal-pod-autoscaler"))
+    });
+    add(Part::VerticalAutoscaler, &|| {
+        VerticalAutoscalerController::new(&of("skiff-vertical-pod-autoscaler"))
+    });
+    add(Part::Deployment, &|| DeploymentController::new(&of("deployment-controller")));
+    add(Part::EndpointSlice, &|| EndpointSliceController::new(&of("endpointslice-controller")));
+    add(Part::EndpointSliceMirroring, &|| {
+        EndpointSliceMirroringController::new(&of("endpointslicemirroring-controller"))
+    });
+    add(Part::Endpoints, &|| EndpointsController::new(&of("endpoint-controller")));
+    add(Part::LoadBalancer, &|| LoadBalancerController::new(&of("service-controller")));
+    add(Part::Namespace, &|| NamespaceController::new(&of("namespace-controller")));
+    add(Part::GarbageCollector, &|| GarbageCollector::new(&of("generic-garbage-collector")));
+    add(Part::NodeLifecycle, &|| NodeLifecycleController::new(&of("node-controller")));
+    add(Part::PodGc, &|| PodGcController::new(&of("pod-garbage-collector")));
+    add(volume_part, &|| VolumeController::new(&of("persistent-volume-binder")));
+    add(Part::EphemeralVolume, &|| {
+        EphemeralVolumeController::new(&of("ephemeral-volume-controller"))
+    });
+    add(Part::AttachDetach, &|| AttachDetachController::new(&of("attachdetach-controller")));
+    add(Part::Csi, &|| CsiController::new(&of("skiff-csi-controller")));
+    add(Part::NodeIpam, &|| NodeIpamController::new(&of("node-controller")));
+    add(Part::Certificates, &|| CertificateController::new(&of("certificate-controller")));
+    add(Part::Gateway, &|| GatewayController::new(&of("skiff-gateway-controller")));
+    add(Part::Acme, &|| acme::controller(&of("skiff-acme-controller")));
+    // These two have no service account in Kubernetes either.
+    add(Part::ApiService, &|| ApiServiceController::new(context));
+    add(Part::ServiceAccountToken, &|| TokenController::new(context));
+    if selected.has(Part::LoadBalancer) {
+        controllers.extend(PoolController::with_reach(&of("skiff-load-balancer-controller")));
     }
-    let mut controllers: Vec<Arc<dyn Controller>> = vec![
-        // First: they settle their expectations before others act on the same events.
-        ReplicaSetController::replica_sets(&context.of("replicaset-controller")),
-        ReplicaSetController::replication_controllers(&context.of("replication-controller")),
-        StatefulSetController::new(&context.of("statefulset-controller")),
-        DaemonSetController::new(&context.of("daemon-set-controller")),
-        JobController::new(&context.of("job-controller")),
-        StrayPods::new(&context.of("job-controller")),
-        CronJobController::new(&context.of("cronjob-controller")),
-        DisruptionController::new(&context.of("disruption-controller")),
-        QuotaController::new(&context.of("resourcequota-controller")),
-        AutoscalerController::new(&context.of("horizontal-pod-autoscaler")),
-        VerticalAutoscalerController::new(&context.of("skiff-vertical-pod-autoscaler")),
-        DeploymentController::new(&context.of("deployment-controller")),
-        EndpointSliceController::new(&context.of("endpointslice-controller")),
-        EndpointSliceMirroringController::new(&context.of("endpointslicemirroring-controller")),
-        EndpointsController::new(&context.of("endpoint-controller")),
-        LoadBalancerController::new(&context.of("service-controller")),
-        NamespaceController::new(&context.of("namespace-controller")),
-        GarbageCollector::new(&context.of("generic-garbage-collector")),
-        NodeLifecycleController::new(&context.of("node-controller")),
-        PodGcController::new(&context.of("pod-garbage-collector")),
-        VolumeController::new(&context.of("persistent-volume-binder")),
-        EphemeralVolumeController::new(&context.of("ephemeral-volume-controller")),
-        AttachDetachController::new(&context.of("attachdetach-controller")),
-        CsiController::new(&context.of("skiff-csi-controller")),
-        NodeIpamController::new(&context.of("node-controller")),
-        CertificateController::new(&context.of("certificate-controller")),
-        // These two have no service account in Kubernetes either.
-        ApiServiceController::new(context),
-        TokenController::new(context),
-        GatewayController::new(&context.of("skiff-gateway-controller")),
-        acme::controller(&context.of("skiff-acme-controller")),
-    ];
-    controllers.extend(PoolController::with_reach(&context.of("skiff-load-balancer-controller")));
-    controllers
-        .extend(ServiceAccountController::with_root_ca(&context.of("service-account-controller")));
+    if selected.has(Part::ServiceAccount) {
+        controllers
+            .extend(ServiceAccountController::with_root_ca(&of("service-account-controller")));
+    }
     controllers
 }

@@ -161,7 +161,11 @@ impl Guard {
         }));
         let epoch = self.known.lock().clone();
         let request = ClusterRequest { epoch, ..ClusterRequest::default() };
-        Ok(client.cluster(request).await?.into_inner().epoch)
+        match client.cluster(request).await {
+            // envtest's API server has no join service.
+            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            response => Ok(response?.into_inner().epoch),
+        }
     }
 
     async fn offered_epoch(

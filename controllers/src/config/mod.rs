@@ -2,6 +2,7 @@
 
 pub mod acme;
 mod pool;
+mod selection;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use skiff_kit::cidr::{Cidr, Ranges};
 use tokio::sync::watch;
 
 pub use pool::{Pool, Range};
+pub use selection::{Part, Selection, SelectionError};
 
 /// Settings of all controllers; the names follow upstream's controller manager.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Reconciles under way at once in each controller.
     pub workers: usize,
-    /// Run only garbage collection, namespace deletion and the removal of protection finalizers.
-    pub deletion_only: bool,
+    pub controllers: Selection,
     /// How long a node may be silent before it counts as gone.
     pub node_monitor_grace: Duration,
     /// The node whose kubelet runs in this process, if there is one. Only this node may be silent
@@ -56,7 +57,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             workers: 4,
-            deletion_only: false,
+            controllers: Selection::default(),
             node_monitor_grace: Duration::from_secs(40),
             in_process_node: None,
             pod_gc_quarantine: Duration::from_secs(40),

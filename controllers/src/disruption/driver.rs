@@ -85,7 +85,8 @@ impl DisruptionController {
             // Of a Deployment's ReplicaSets each has a part of its pods.
             let set = self.caches.replica_sets.get(&ObjectKey::new(namespace, &*owner.name));
             let set = set.filter(|set| set.object.uid() == owner.uid);
-            let above = set.as_ref().and_then(|set| controller_of(&set.object)).unwrap_or(owner);
+            let above = set.as_ref().and_then(|set| controller_of(&set.object));
+            let above = above.filter(|above| above.kind == "Deployment").unwrap_or(owner);
             if !scales.contains_key(&above.uid) {
                 scales.insert(above.uid.clone(), self.scale(namespace, above).await?);
             }
@@ -169,6 +170,8 @@ impl Reconcile for DisruptionController {
         let now = SystemTime::now();
         let expected = match plan::needs_scale(&budget.value) {
             true => self.expected(&key.namespace, &pods).await,
+            // A budget without a limit allows no eviction.
+            false if budget.value.spec.min_available.is_none() => Ok(0),
             false => Ok(i32::try_from(pods.len()).unwrap_or(i32::MAX)),
         };
         match expected {

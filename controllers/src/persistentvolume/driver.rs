@@ -68,7 +68,7 @@ impl VolumeController {
             writer: context.writer.clone(),
             claim_protection: context.of("pvc-protection-controller").writer,
             volume_protection: context.of("pv-protection-controller").writer,
-            deletion_only: context.config.deletion_only,
+            deletion_only: !context.config.controllers.has(crate::config::Part::VolumeBinder),
             caches: context.caches.clone(),
             queue: Queue::by_tenant(Key::namespace),
             recorder: context.recorder("persistentvolume-controller"),

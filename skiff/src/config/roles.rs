@@ -174,6 +174,9 @@ pub struct Controllers {
     /// HTTPS port of the nodes' ingresses, for Gateway listeners on port 443 [default: 443]
     #[arg(long, value_name = "PORT", help_heading = "Ingress")]
     pub ingress_https_port: Option<u16>,
+    /// Controllers to run, by kube-controller-manager's names. `*` is all of them, and `-NAME` leaves one out [default: *]
+    #[arg(long, value_name = "LIST", allow_hyphen_values = true, help_heading = "Components")]
+    pub controllers: Option<skiff_controllers::Selection>,
     /// Components not to run: loadbalancer
     #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,

@@ -45,8 +45,10 @@ impl Standalone {
             Client::Controllers(flags) => {
                 let role = of("controllers", "system:kube-controller-manager", &flags.health)?;
                 let role = Self { election: flags.elect.config()?, ..role };
+                let selected = flags.controllers.clone().unwrap_or_default();
                 role.with(flags.server(), |own, args, common, faults| {
-                    own.controllers = Some(controllers::config(args, common, faults));
+                    let config = own.controllers.insert(controllers::config(args, common, faults));
+                    config.controllers = selected;
                     own.autoscaler = autoscaling::checked(&args.groups, faults);
                 })
             }

@@ -187,6 +187,66 @@ fn gc_finishes_deletions_and_does_nothing_else() {
 }
 
 #[test]
+fn single_controllers_run_in_the_api_server_and_beside_it() {
+    let env = Env::new();
+    let _processes = env.control_plane("SKIFF_ENVTEST_CONTROLLERS=deployment", "");
+    env.kubectl("create deployment web --image=web");
+    let has = |kind: &str| {
+        eventually(kind, TIMEOUT, || match env.kubectl(&format!("get {kind} -o name")) {
+            names if names.is_empty() => Err(names),
+            names => Ok(names),
+        })
+    };
+    has("replicasets");
+    assert_eq!(env.kubectl("get pods,sa -o name"), "");
+    env.write(
+        "controllers.yaml",
+        "{apiVersion: v1, kind: Config, current-context: a, contexts: [{name: a, context: {cluster: a, user: a}}], \
+        clusters: [{name: a, cluster: {server: 'https://127.0.0.1:4002', certificate-authority: apiserver-ca.crt}}], \
+        users: [{name: a, user: {client-certificate: admin.crt, client-key: admin.key}}]}",
+    );
+    let line = "./skiff controllers --kubeconfig=controllers.yaml --controllers=replicaset";
+    let _controllers = env.start(line, "http://127.0.0.1:10257/readyz");
+    has("pods");
+    assert_eq!(env.kubectl("get sa -o name"), "");
+}
+
+#[test]
+fn budgets_count_the_replica_set_of_an_operator_and_volumes_are_reserved() {
+    let env = Env::new();
+    let _processes = env.control_plane("SKIFF_ENVTEST=full", "");
+    env.create(
+        "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fixed}, \
+        provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer}",
+    );
+    env.create(
+        "{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk}, spec: {storageClassName: fixed, \
+        accessModes: [ReadWriteOnce], capacity: {storage: 1Mi}, hostPath: {path: /d}}}",
+    );
+    env.create(&CLAIM.replace("spec: {", "spec: {storageClassName: fixed, "));
+    let uid = env.create("{apiVersion: v1, kind: ConfigMap, metadata: {name: app}}");
+    let owner =
+        format!("{{apiVersion: v1, kind: ConfigMap, name: app, uid: '{uid}', controller: true}}");
+    let set = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: web, ownerReferences: [OWNER]}, \
+        spec: {replicas: 2, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: \
+        {containers: [{name: web, image: web}], volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}}}";
+    env.create(&set.replace("OWNER", &owner));
+    for (name, limit, allowed) in [("one", "maxUnavailable: 1,", "1"), ("unset", "", "0")] {
+        env.create(&format!(
+            "{{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {{name: {name}}}, \
+            spec: {{{limit} selector: {{}}}}}}"
+        ));
+        env.kubectl(&format!(
+            "wait pdb/{name} --for=jsonpath={{.status.currentHealthy}}=2 --timeout=2m"
+        ));
+        let field = "-o jsonpath={.status.disruptionsAllowed}";
+        assert_eq!(env.kubectl(&format!("get pdb/{name} {field}")), allowed);
+    }
+    let annotations = env.kubectl("get pvc/data -o jsonpath={.metadata.annotations}");
+    assert!(!annotations.contains("selected-node"), "{annotations}");
+}
+
+#[test]
 fn full_runs_workloads_on_simulated_nodes() {
     let env = Env::new();
     let _processes = env.control_plane("SKIFF_ENVTEST=full", "");

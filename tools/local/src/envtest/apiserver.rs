@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use skiff_apiserver::authn::User;
 use skiff_apiserver::config::FlowLimits;
 use skiff_apiserver::{Config, Core};
+use skiff_controllers::Selection;
 use skiff_kit::graph::{Context as Part, Graph};
 use skiff_kit::pki::Identity;
 use skiff_kit::tls::Acceptor;
@@ -39,13 +40,19 @@ pub async fn run(
         "full" => Level::Full,
         other => bail!("SKIFF_ENVTEST must be gc, full or empty, not {other:?}"),
     };
+    let controllers = match (variable("SKIFF_ENVTEST_CONTROLLERS").as_str(), level) {
+        ("", Level::Bare) => None,
+        ("", Level::Gc) => Some(Selection::for_deletions()),
+        ("", Level::Full) => Some(Selection::default()),
+        (list, _) => Some(list.parse().context("invalid SKIFF_ENVTEST_CONTROLLERS")?),
+    };
     if flags.delete_collection_workers.is_some() {
         tracing::info!("--delete-collection-workers has no effect");
     }
     let config = complete(config, &flags, host, level)?;
     let audit = config.audit.clone();
     // The tests are over, so requests are not drained.
-    let outcome = signal.run_until_cancelled(serve(flags, config, level)).await;
+    let outcome = signal.run_until_cancelled(serve(flags, config, level, controllers)).await;
     if let Some(audit) = audit {
         audit.flush().await;
     }
@@ -90,7 +97,12 @@ fn complete(
     })
 }
 
-async fn serve(flags: Flags, config: Config, level: Level) -> anyhow::Result<()> {
+async fn serve(
+    flags: Flags,
+    config: Config,
+    level: Level,
+    controllers: Option<Selection>,
+) -> anyhow::Result<()> {
     let identity = Identity {
         cert_pem: read(&flags.tls_cert_file.unwrap_or(flags.cert_dir.join("apiserver.crt")))?,
         key_pem: read(&flags.tls_private_key_file.unwrap_or(flags.cert_dir.join("apiserver.key")))?,
@@ -106,13 +118,13 @@ async fn serve(flags: Flags, config: Config, level: Level) -> anyhow::Result<()>
 
     let mut graph = Graph::default();
     let api = |user: &str| core.as_user(User::new(user, &[]));
-    let controllers = (level != Level::Bare).then(|| {
+    let controllers = controllers.map(|controllers| {
         let api = api("system:kube-controller-manager");
         graph.add("controllers", (), move |(), part: Part| async move {
             // envtest keeps its CA in memory, so `kube-root-ca.crt` gets the serving certificate.
             let root_ca = watch::Sender::new(identity.cert_pem);
             let config = skiff_controllers::Config {
-                deletion_only: level == Level::Gc,
+                controllers,
                 root_ca_pem: Some(root_ca.subscribe()),
                 ..Default::default()
             };

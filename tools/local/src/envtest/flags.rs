@@ -25,18 +25,26 @@ const OPT_IN_PLUGINS: [&str; 2] = ["NodeRestriction", "ReservedPorts"];
 const AUTOSCALER_PLUGIN: &str = "VerticalPodAutoscaler";
 
 /// skiff has no feature gates. Its API behaves as if these were on, and the next ones off.
-const GATES_ON: &str = "AnyVolumeDataSource CRDValidationRatcheting ContainerRestartRules \
-    CustomResourceFieldSelectors DRAAdminAccess DRAConsumableCapacity DRADeviceBindingConditions \
-    DRADeviceTaints DRAExtendedResource DRAPartitionableDevices DRAPrioritizedList \
-    DRAResourceClaimDeviceStatus DeploymentReplicaSetTerminatingReplicas DynamicResourceAllocation \
-    EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume InPlacePodVerticalScaling \
-    JobBackoffLimitPerIndex JobManagedBy JobPodReplacementPolicy JobSuccessPolicy \
-    MultiCIDRServiceAllocator MutablePodResourcesForSuspendedJobs \
+const GATES_ON: &str = "AnyVolumeDataSource AuthorizePodWebsocketUpgradeCreatePermission \
+    CRDValidationRatcheting CSIServiceAccountTokenSecrets ClearingNominatedNodeNameAfterBinding \
+    ContainerRestartRules CustomResourceFieldSelectors DeploymentReplicaSetTerminatingReplicas \
+    EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume \
+    InPlacePodLevelResourcesVerticalScaling InPlacePodVerticalScaling \
+    InPlacePodVerticalScalingInitContainers JobBackoffLimitPerIndex JobManagedBy \
+    JobPodReplacementPolicy JobSuccessPolicy MultiCIDRServiceAllocator \
+    MutableCSINodeAllocatableCount MutablePodResourcesForSuspendedJobs \
     MutableSchedulingDirectivesForSuspendedJobs MutatingAdmissionPolicy PodLevelResources \
-    PodSchedulingReadiness ProcMountType SidecarContainers StructuredAuthenticationConfiguration \
-    UserNamespacesSupport ValidatingAdmissionPolicy VolumeAttributesClass WatchList";
+    PodSchedulingReadiness PodTopologyLabelsAdmission PreferSameTrafficDistribution ProcMountType \
+    RelaxedServiceNameValidation RestartAllContainersOnContainerExits ServiceCIDRStatusFieldWiping \
+    SidecarContainers StructuredAuthenticationConfiguration TokenRequestServiceAccountUIDValidation \
+    UserNamespacesSupport ValidatingAdmissionPolicy WatchList";
 const GATES_OFF: &str = "AllAlpha CBORServingAndStorage ClusterTrustBundle \
-    CoordinatedLeaderElection GenericWorkload PodCertificateRequest StorageVersionMigrator";
+    ConstrainedImpersonation CoordinatedLeaderElection GenericWorkload NodeDeclaredFeatures \
+    PodCertificateRequest StorageVersionMigrator";
+/// The API stores the fields of these gates, but some of their behavior is missing.
+const GATES_INCOMPLETE: &str = "DRAAdminAccess DRAConsumableCapacity DRADeviceBindingConditions \
+    DRADeviceTaints DRAExtendedResource DRAPartitionableDevices DRAPrioritizedList \
+    DRAResourceClaimDeviceStatus DynamicResourceAllocation VolumeAttributesClass";
 
 #[derive(Debug, Args)]
 pub struct Flags {
@@ -91,7 +99,7 @@ pub struct Flags {
     /// AdmissionConfiguration file with Pod Security defaults and exemptions
     #[arg(long)]
     pub admission_control_config_file: Option<PathBuf>,
-    #[arg(long, value_delimiter = ',', help = format!("Can be true: {GATES_ON}. Can be false: {GATES_OFF}"))]
+    #[arg(long, value_delimiter = ',', help = format!("Can be true: {GATES_ON}. Can be false: {GATES_OFF}. Can be true, but are incomplete: {GATES_INCOMPLETE}"))]
     feature_gates: Vec<String>,
     /// API versions that must be served (GROUP/VERSION=true) or not served (false)
     #[arg(long, value_delimiter = ',')]
@@ -165,6 +173,10 @@ impl Flags {
         });
         check("disable-admission-plugins", disabled, |name, _| is_optional(name));
         check("feature-gates", &self.feature_gates, |name, on| {
+            if on && lists(GATES_INCOMPLETE, name) {
+                tracing::warn!("{name} is incomplete: its fields are only validated and stored");
+                return true;
+            }
             lists(if on { GATES_ON } else { GATES_OFF }, name)
         });
         check("runtime-config", &self.runtime_config, |api, on| {
