@@ -72,7 +72,7 @@ CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", 
 # Within those crates, these files are compiled only for some systems.
 PLATFORM_FILES = re.compile(
     r"tools/cli/src/platform/unix\.rs|lib/kit/src/(bounded|clock/timerfd|dial|inotify|manifest_dir|memory|process_log)\.rs"
-    r"|lib/host/src/(cgroup|disk|disk_usage|limits|mounts|netfilter|netlink|netns|nftables|program|reclaimable|rootless|rtnetlink/\w+|tree)\.rs"
+    r"|lib/host/src/(cgroup|disk|disk_usage|limits|mounts|netfilter|netlink|netns|nftables|program|reclaimable|rootless|source_address|rtnetlink/\w+|tree)\.rs"
 )
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 # The code that prints commands for its user. Servers cannot know a user's kubeconfig, so only their own directories count.
