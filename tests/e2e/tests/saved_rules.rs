@@ -59,17 +59,16 @@ impl Random {
 fn pod(name: &str, ports: &str) -> String {
     format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{app: {name}}}}},
-  spec: {{terminationGracePeriodSeconds: 0, containers: [{{name: web, image: '{}', ports: [{ports}],
+  spec: {{terminationGracePeriodSeconds: 1, containers: [{{name: web, image: '{}', ports: [{ports}],
   env: [{{name: POD_NAME, value: {name}}}, {{name: GREETING, value: from}}]}}]}}}}",
         images::WEB_1
     )
 }
 
 fn apply(cluster: &Cluster, state: State) {
+    // With a grace period, this returns only after the node has freed the host port.
     cluster.skiff(&["delete", "--ignore-not-found", "pod/c", "pod/d", "networkpolicy/deny"]);
     if let Some(name) = state.host_port {
-        // The deleted pod's port is free only after its network is gone.
-        eventually("a free host port", TIMEOUT, || expect_at(cluster, HOST_PORT, None));
         cluster.apply(&pod(name, &format!("{{containerPort: 8080, hostPort: {HOST_PORT}}}")));
     }
     match state.selected {
