@@ -50,36 +50,44 @@ def lost_requests(disturb: Callable[[], None]) -> int:
 
     client = threading.Thread(target=send)
     client.start()
-    disturb()
-    settle()
-    done.set()
-    client.join()
+    try:
+        disturb()
+        settle()
+    finally:
+        done.set()
+        client.join()
     require(any(results), "no request succeeded")
     return results.count(False)
+
+
+def start(host: str) -> None:
+    """An agent would reject the pool's setting."""
+    config = "pool.yaml" if host.startswith("server-") else "empty.yaml"
+    run("deploy/lab/netns.sh", "start", host, env={**os.environ, "SKIFF_CONFIG_FILE": os.path.abspath(config)})
 
 
 def restart_holder() -> None:
     host = holder()
     lab("stop", host)
-    lab("start", host)
+    start(host)
 
 
 def outage_after_power_loss() -> float:
     host = holder()
     run(program("skiff"), "cluster", "kill", host, env={**os.environ, "XDG_STATE_HOME": os.path.abspath(".dev/lab"), "XDG_CONFIG_HOME": "/etc"})
     seconds = wait_for("the address on another node", is_served)
-    lab("start", host)
+    start(host)
     settle()
     return seconds
 
 
 def measure() -> Figures:
     Path("pool.yaml").write_text(f"load-balancer-pool: {ADDRESS}/32\n")
+    Path("empty.yaml").write_text("{}\n")
     list(up())
-    os.environ["SKIFF_CONFIG_FILE"] = os.path.abspath("pool.yaml")
     for host in "server-1", "server-2", "server-3":
         lab("stop", host)
-        lab("start", host)
+        start(host)
     wait_for("the Service", lambda: succeeds(program("skiff"), "apply", "--filename=deploy/lab/ingress-address.yaml"))
     settle()
     for _ in range(ROUNDS):
