@@ -66,6 +66,10 @@ impl Claim {
     }
 }
 
+pub fn claim_key(claim: &PersistentVolumeClaim) -> ObjectKey {
+    ObjectKey::new(&*claim.metadata.namespace, &*claim.metadata.name)
+}
+
 /// The same of a volume.
 #[derive(Debug)]
 pub struct Volume {

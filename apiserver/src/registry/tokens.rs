@@ -35,7 +35,8 @@ impl Registry {
         let account = self.storage.read(target).await?;
         let admission = write.admission(Operation::Create, ObjectKind::Review(&TOKEN_REQUEST));
         let mut request = self.mutate_body(&admission, decoded).await?;
-        let (wanted, uid) = (crate::meta::text(&request, "uid"), account.object.uid());
+        let wanted = crate::meta::text(&request, "uid");
+        let uid = account.object.uid();
         if !wanted.is_empty() && wanted != uid {
             let why = format!(
                 "the UID in the token request ({wanted}) does not match the UID of the service account ({uid})"

@@ -150,10 +150,11 @@ impl FromStr for Selection {
 
     fn from_str(list: &str) -> Result<Self, SelectionError> {
         let entries: Vec<&str> = list.split(',').map(str::trim).collect();
-        let (mut on, mut off) = (Vec::new(), Vec::new());
+        let mut on = Vec::new();
+        let mut off = Vec::new();
         for &entry in entries.iter().filter(|entry| !matches!(**entry, "" | "*")) {
-            let (given, is_on) =
-                entry.strip_prefix('-').map_or((entry, true), |name| (name, false));
+            let is_on = !entry.starts_with('-');
+            let given = entry.strip_prefix('-').unwrap_or(entry);
             let found = CONTROLLERS.iter().find(|(name, earlier, _)| {
                 given.strip_suffix("-controller") == Some(*name)
                     || given == *earlier && !given.is_empty()

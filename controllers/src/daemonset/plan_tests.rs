@@ -77,7 +77,8 @@ fn a_surge_skips_a_node_that_takes_no_new_pods() {
         let pods = [("a", "old", seconds_on_a), ("b", "old", seconds_on_b)];
         look_with_taints(&rolling, &pods, &taints).actions
     };
-    let ([delete], create) = (delete("a-old"), Action::Create(vec!["b".into()]));
+    let [delete] = delete("a-old");
+    let create = Action::Create(vec!["b".into()]);
     assert_eq!(actions(60, 60), [delete.clone(), create.clone()]);
     assert_eq!(actions(4, 4), [delete, create.clone()]);
     // It is the only available pod.

@@ -76,8 +76,10 @@ pub fn next(
     let is_available = |pod: &Pod| pod.value.is_available(min_ready(set), now);
     // Nodes where a change is under way, where the old pod does not serve, and where it does.
     let (mut moving, mut broken, mut healthy) = (0, Vec::new(), Vec::new());
-    // Old pods on nodes that cannot get a second pod, and the nodes that have an available pod.
-    let (mut stranded, mut available) = (Vec::new(), 0_usize);
+    // Old pods on nodes that cannot get a second pod.
+    let mut stranded = Vec::new();
+    // The nodes that have an available pod.
+    let mut available = 0_usize;
     for (name, node) in nodes.iter().filter(|(_, node)| !node.pods.is_empty()) {
         let present = node.pods.iter().filter(|pod| !pod.object.is_terminating());
         let (new, old): (Vec<&Pod>, Vec<&Pod>) = present.partition(|pod| hash_of(pod) == hash);

@@ -97,9 +97,11 @@ fn step(
         Scale::Wait => return None,
         Scale::Delete(pods) => return Some(Action::Delete(pods)),
         Scale::Create(ordinals) => {
+            let first_updated = first_updated_ordinal(set, members, revisions);
             let new = |ordinal| {
-                let revision = revision_of_new(set, members, revisions, ordinal).to_owned();
-                NewMember { ordinal, revision }
+                let revision =
+                    if ordinal < first_updated { revisions.current } else { revisions.update };
+                NewMember { ordinal, revision: revision.to_owned() }
             };
             return Some(Action::Create(ordinals.into_iter().map(new).collect()));
         }
@@ -128,14 +130,13 @@ fn max_unavailable(spec: &StatefulSetSpec) -> usize {
     usize::try_from(given.unwrap_or(1)).unwrap_or(1).max(1)
 }
 
-/// The partition keeps a new pod at the current revision. Without `rollingUpdate`, so does a stalled rollout that
-/// has not reached its ordinal. Any other would be replaced at once.
-fn revision_of_new<'r>(
+/// A new pod below this ordinal gets the current revision. It follows from the partition, or without
+/// `rollingUpdate`, from how far a stalled rollout has come.
+fn first_updated_ordinal(
     set: &Entry<StatefulSet>,
     members: &Members<'_>,
-    revisions: Revisions<'r>,
-    ordinal: i64,
-) -> &'r str {
+    revisions: Revisions<'_>,
+) -> i64 {
     let strategy = &set.value.spec.update_strategy;
     let has_no_partition = strategy.type_ == "RollingUpdate" && strategy.rolling_update.is_none();
     let limit = if has_no_partition && members.unavailable_of(revisions.update) > 0 {
@@ -143,8 +144,7 @@ fn revision_of_new<'r>(
     } else {
         partition(&set.value.spec)
     };
-    let stays = ordinal - members.wanted.start < limit;
-    if stays { revisions.current } else { revisions.update }
+    members.wanted.start + limit
 }
 
 fn count(number: usize) -> i32 {

@@ -12,10 +12,11 @@ use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim};
 use skiff_proto::storage::{
     BOUND_BY_CONTROLLER, SELECTED_NODE, is_bound, is_kept_for, selected_node,
 };
-use skiff_proto::{ObjectKey, Status, resource};
+use skiff_proto::{Status, resource};
 
 use super::Shared;
 use crate::pod::PodInfo;
+use crate::storage::claim_key;
 
 /// Upstream's, for provisioners that are slow.
 const BIND_TIMEOUT: Duration = Duration::from_secs(600);
@@ -78,12 +79,8 @@ fn taken(claim: &PersistentVolumeClaim) -> Status {
     Status::conflict(&resource::PERSISTENT_VOLUME_CLAIMS, &claim.metadata.name, why)
 }
 
-fn key(claim: &PersistentVolumeClaim) -> ObjectKey {
-    ObjectKey::new(&*claim.metadata.namespace, &*claim.metadata.name)
-}
-
 fn has_reservation(shared: &Shared, claim: &PersistentVolumeClaim) -> bool {
-    shared.lock().nodes().storage.reserved_for(&key(claim)).is_some()
+    shared.lock().nodes().storage.reserved_for(&claim_key(claim)).is_some()
 }
 
 /// The existing volume that was chosen for the claim, until one of the two is bound.
@@ -93,7 +90,7 @@ fn chosen_volume(
 ) -> Result<Option<Arc<PersistentVolume>>, Status> {
     let scheduler = shared.lock();
     let storage = &scheduler.nodes().storage;
-    let Some(name) = storage.reserved_for(&key(claim)).filter(|_| !is_bound(claim)) else {
+    let Some(name) = storage.reserved_for(&claim_key(claim)).filter(|_| !is_bound(claim)) else {
         return Ok(None);
     };
     match storage.volume(name) {
@@ -107,13 +104,11 @@ fn chosen_volume(
 /// A provisioner may have created a volume that the node cannot use.
 fn check_reach(shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
     let scheduler = shared.lock();
-    let (storage, state) = (&scheduler.nodes().storage, scheduler.nodes().get(node));
+    let storage = &scheduler.nodes().storage;
+    let Some(state) = scheduler.nodes().get(node) else { return Ok(()) };
     for (wanted, claim) in storage.claims(pod) {
         let volume = claim.and_then(|claim| storage.volume(&claim.volume));
-        if volume
-            .zip(state)
-            .is_some_and(|(volume, state)| !volume.reach.has(node, &state.info.labels))
-        {
+        if volume.is_some_and(|volume| !volume.reach.has(node, &state.info.labels)) {
             return Err(lost(&wanted.name));
         }
     }
@@ -126,7 +121,8 @@ async fn reserve(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
 ) -> Result<(), Status> {
-    let (meta, claim) = (&volume.metadata, &claim.metadata);
+    let meta = &volume.metadata;
+    let claim = &claim.metadata;
     let patch = json!({
         "metadata": {"resourceVersion": meta.resource_version, "annotations": {BOUND_BY_CONTROLLER: "yes"}},
         "spec": {"claimRef": {"apiVersion": "v1", "kind": "PersistentVolumeClaim",

@@ -10,7 +10,7 @@ use skiff_proto::storage::{
 use crate::framework::{ClusterEvent, Filter, NodeFilter, Reason, Verdict};
 use crate::nodes::{NodeInfo, Nodes};
 use crate::pod::PodInfo;
-use crate::storage::{Claim, Storage};
+use crate::storage::{Claim, Storage, claim_key};
 
 pub struct VolumeBinding;
 
@@ -33,10 +33,6 @@ enum Need<'a> {
 /// A claim, and the name of the existing volume that it gets.
 type Choice<'a> = (&'a PersistentVolumeClaim, &'a str);
 
-fn key(claim: &PersistentVolumeClaim) -> ObjectKey {
-    ObjectKey::new(&*claim.metadata.namespace, &*claim.metadata.name)
-}
-
 fn needs<'a>(pod: &'a PodInfo, storage: &'a Storage) -> Vec<Need<'a>> {
     let claims = storage.claims(pod).filter_map(|(_, claim)| claim);
     let mut needs: Vec<Need<'a>> = claims.map(|claim| Need::of(claim, storage)).collect();
@@ -54,7 +50,7 @@ pub fn choose_volumes(
     for need in &needs(pod, storage) {
         need.judge(storage, node, &mut taken);
     }
-    taken.into_iter().map(|(claim, volume)| (key(claim), volume.to_owned())).collect()
+    taken.into_iter().map(|(claim, volume)| (claim_key(claim), volume.to_owned())).collect()
 }
 
 /// One that has no volume for good.
@@ -67,7 +63,7 @@ impl<'a> Need<'a> {
         let Some(claim) = unbound(claim) else {
             return Self::Reach(storage.volume(&claim.volume).map(|volume| &volume.reach));
         };
-        let volumes = fitting(claim, storage.open_volumes(&key(claim)));
+        let volumes = fitting(claim, storage.open_volumes(&claim_key(claim)));
         Self::Find(claim, volumes.map(|volume| (volume, Reach::of(volume))).collect())
     }
 
@@ -100,7 +96,7 @@ impl<'a> Need<'a> {
             return Verdict::Fits;
         }
         // Another pod's binding is about to give the claim a volume elsewhere.
-        if storage.reserved_for(&key(claim)).is_some() {
+        if storage.reserved_for(&claim_key(claim)).is_some() {
             return Verdict::required(false, NONE_FREE);
         }
         match storage.class(class_of(claim)).filter(|class| is_made_for(class, labels)) {
