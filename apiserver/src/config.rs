@@ -204,7 +204,9 @@ impl Config {
     pub fn validate(&self) -> Result<(), Vec<String>> {
         let mut faults = Vec::new();
         for range in self.service_cidr.iter() {
-            let (shortest, longest) = service_prefixes(range);
+            let (shortest, longest_with_dns) = service_prefixes(range);
+            // Without cluster DNS, which takes the tenth address, eight addresses are enough.
+            let longest = longest_with_dns + 1;
             if !(shortest..=longest).contains(&range.prefix()) {
                 faults.push(format!(
                     "service CIDR {range} is not between /{shortest} and /{longest}"

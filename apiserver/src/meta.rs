@@ -1,6 +1,8 @@
 //! Reading and writing `metadata` of an object's JSON.
 
 use rand::RngExt;
+use std::collections::HashSet;
+
 use serde_json::{Map, Value};
 use skiff_kinds::KindRef;
 
@@ -53,6 +55,26 @@ pub fn bump_generation(kind: &KindRef, new: &mut Value, old: &Value) {
     if kind.bumps_generation(new, old) {
         set(new, "generation", number(old, "generation").unwrap_or(0) + 1);
     }
+}
+
+/// Removes repeated owner references, and returns a warning if there were any.
+pub fn dedup_owners(object: &mut Value) -> Option<String> {
+    let owners = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut()?;
+    if owners.len() < 2 {
+        return None;
+    }
+    let mut seen = HashSet::new();
+    let mut repeated = Vec::new();
+    owners.retain(|owner| {
+        let is_first = seen.insert(owner.clone());
+        if !is_first {
+            repeated.push(owner["uid"].as_str().unwrap_or_default().to_owned());
+        }
+        is_first
+    });
+    (!repeated.is_empty()).then(|| {
+        format!("metadata.ownerReferences: removed repeated entries for {}", repeated.join(", "))
+    })
 }
 
 pub fn finalizers(object: &Value) -> Vec<&str> {

@@ -31,6 +31,7 @@ pub const IS_DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class"
 const IS_DEFAULT_CLASS_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
+pub const ATTRIBUTES_CLASS_PROTECTION: &str = "kubernetes.io/vac-protection";
 /// The provisioner of classes whose volumes administrators make.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 

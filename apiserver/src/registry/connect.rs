@@ -18,6 +18,10 @@ use crate::egress::backend::Backend;
 const MUTABLE_OPTIONS: [&str; 2] = ["container", "command"];
 
 impl Caller {
+    pub async fn authorize_stream(&self, target: &Target) -> Result<()> {
+        self.authorize("create", target, &FieldSelector::default()).await
+    }
+
     /// Returns the options to use.
     pub(super) async fn admit_exec(
         &self,

@@ -68,6 +68,7 @@ impl Registry {
             format_args!("{}/{}", kind.resource().plural, key::path(namespace, &name)),
         );
         clear_system_fields(&mut object);
+        request.context.warn_all(Vec::from_iter(meta::dedup_owners(&mut object)));
         kind.apply_defaults(&mut object)?;
         // Before mutation, so that no manager owns what admission adds.
         let entries = request.ownership.of_new(kind, &mut object, given);

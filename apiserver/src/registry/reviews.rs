@@ -15,7 +15,8 @@ use skiff_kinds::reviews::{
     SELF_SUBJECT_RULES_REVIEW, TOKEN_REVIEW,
 };
 use skiff_proto::resource::PODS;
-use skiff_proto::{CLIENT_CERTIFICATE_EXTRA, Object, Status};
+use skiff_proto::selector::FieldTerm;
+use skiff_proto::{CLIENT_CERTIFICATE_EXTRA, FieldSelector, Object, Status};
 
 use super::Registry;
 use super::tokens::answer;
@@ -52,6 +53,25 @@ impl From<Who> for User {
     fn from(Who { username: name, uid, groups, extra }: Who) -> Self {
         Self { name, uid, groups, extra }
     }
+}
+
+/// The terms of an access review's field selector. A term can only widen what is allowed, so one
+/// that cannot be understood is left out.
+fn field_terms(selector: &Value) -> Vec<FieldTerm> {
+    if let Some(raw) = selector["rawSelector"].as_str().filter(|raw| !raw.is_empty()) {
+        return FieldSelector::parse(raw).map(|parsed| parsed.terms).unwrap_or_default();
+    }
+    let term = |requirement: &Value| {
+        let [value] = requirement["values"].as_array()?.as_slice() else { return None };
+        let negated = match requirement["operator"].as_str()? {
+            "In" => false,
+            "NotIn" => true,
+            _ => return None,
+        };
+        let path = requirement["key"].as_str()?.to_owned();
+        Some(FieldTerm { path, value: value.as_str()?.to_owned(), negated })
+    };
+    selector["requirements"].as_array().into_iter().flatten().filter_map(term).collect()
 }
 
 impl Registry {
@@ -183,6 +203,7 @@ impl Registry {
         let asked = ["verb", "group", "resource", "subresource", "namespace", "name"]
             .map(|key| text(resource, key));
         let (verb, path) = (text(path, "verb"), text(path, "path"));
+        let fields = field_terms(&spec[resource]["fieldSelector"]);
         let request = if spec[resource].is_object() {
             let [verb, group, resource, subresource, namespace, name] = &asked;
             Request::Resource(Attributes {
@@ -192,7 +213,7 @@ impl Registry {
                 subresource,
                 namespace,
                 name,
-                fields: &[],
+                fields: &fields,
             })
         } else {
             Request::Path { verb: &verb, path: &path }

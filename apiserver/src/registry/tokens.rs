@@ -15,12 +15,11 @@ use skiff_proto::{Object, Status, Timestamp};
 use super::Registry;
 use super::request::WriteRequest;
 use crate::admission::{ObjectKind, Operation};
-use crate::authn::token::{Bound, Claims, Reference};
+use crate::authn::token::{Bound, Claims, MAX_SECONDS, Reference};
 use crate::storage::ObjectRef;
 use crate::storage::cache::Entry;
 
 const MIN_SECONDS: i64 = 600;
-const MAX_SECONDS: i64 = 1 << 32;
 const DEFAULT_SECONDS: i64 = 3600;
 
 impl Registry {
@@ -32,6 +31,7 @@ impl Registry {
     ) -> Result<Arc<Object>, Status> {
         let (target, issuer) = (write.target, self.gate.authenticators.issuer()?);
         let decoded = TOKEN_REQUEST.decode(json, write.options.field_validation)?;
+        check_identity(target, &decoded.0)?;
         let account = self.storage.read(target).await?;
         let admission = write.admission(Operation::Create, ObjectKind::Review(&TOKEN_REQUEST));
         let mut request = self.mutate_body(&admission, decoded).await?;
@@ -71,6 +71,8 @@ impl Registry {
             kubernetes: bound,
             sub: crate::authn::impersonation::account_user(target.namespace, target.name),
         };
+        let id = || format!("JTI={}", claims.jti);
+        admission.context.annotate("authentication.kubernetes.io/issued-credential-id", id);
         let token = issuer.sign(claims).map_err(Status::internal)?;
         let at = |seconds| Timestamp::from_unix(seconds).map(|at| at.to_string());
         request["metadata"] = json!({"name": target.name, "namespace": target.namespace,
@@ -141,6 +143,22 @@ fn reference(entry: &Entry) -> Reference {
 pub(super) fn answer(object: &Value) -> Result<Arc<Object>, Status> {
     let json = Bytes::from(object.to_string());
     Object::from_json(json).map(Arc::new).map_err(Status::internal)
+}
+
+/// A request that names an account must name the one in its URL.
+fn check_identity(target: ObjectRef<'_>, request: &Value) -> Result<(), Status> {
+    let name = crate::meta::text(request, "name");
+    if !name.is_empty() && name != target.name {
+        let why = format!("metadata.name {name:?} must match the service account name");
+        return Err(Status::bad_request(why));
+    }
+    let namespace = crate::meta::text(request, "namespace");
+    if !namespace.is_empty() && namespace != target.namespace {
+        let why =
+            format!("metadata.namespace {namespace:?} does not match the namespace of the URL");
+        return Err(Status::bad_request(why));
+    }
+    Ok(())
 }
 
 fn check_seconds(name: &str, seconds: i64) -> Result<(), Status> {

@@ -116,6 +116,9 @@ impl Registry {
         let WriteRequest { target, subresource, .. } = request;
         let (kind, old, hooks) = (target.kind, &seen.value, self.hooks.of(target.kind));
         check_identity(target, &mut new, seen)?;
+        if subresource.is_empty() {
+            request.context.warn_all(Vec::from_iter(meta::dedup_owners(&mut new)));
+        }
         // The schema of a custom resource may have defaults in its status.
         if subresource.is_empty()
             || matches!(kind, KindRef::Custom(_))

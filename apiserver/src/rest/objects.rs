@@ -15,7 +15,7 @@ use skiff_client::{Api, Deleted, List, Patch, Propagation, Target, WriteOptions,
 use skiff_kinds::protobuf::write::{self as protobuf, Document};
 use skiff_kinds::tree::Duplicates;
 use skiff_kinds::{KindRef, measured, reviews};
-use skiff_proto::resource::{JOBS, PODS};
+use skiff_proto::resource::{JOBS, PODS, SERVICE_ACCOUNTS};
 use skiff_proto::status::reason;
 use skiff_proto::{Object, Timestamp};
 use tonic::body::Body;
@@ -78,6 +78,9 @@ impl Call {
         if measured::find(&self.target.resource).is_some() && !reads {
             return Err(method_not_allowed());
         }
+        if verb != Verb::Post && self.is_create_only() {
+            return Err(method_not_allowed());
+        }
         if verb == Verb::Watch {
             return self.watch(request).await;
         }
@@ -113,6 +116,15 @@ impl Call {
 
     fn header(&self, name: HeaderName) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    }
+
+    fn is_create_only(&self) -> bool {
+        let Target { resource, subresource, .. } = &self.target;
+        match subresource.as_str() {
+            "binding" | "eviction" => *resource == PODS,
+            "token" => *resource == SERVICE_ACCOUNTS,
+            _ => *resource == reviews::BINDING.resource,
+        }
     }
 
     fn is_log(&self) -> bool {
@@ -169,6 +181,10 @@ impl Call {
     }
 
     async fn get(&self) -> Answer {
+        if self.query.flag("export") {
+            let why = "the export parameter is not supported: Kubernetes removed it in 1.21";
+            return Err(skiff_proto::Status::bad_request(why));
+        }
         let known_revision = self.core.hub().progress();
         // This read authorizes the request, so it comes before any wait for a resourceVersion.
         let mut found = self.api.get(&self.target).await;
@@ -310,7 +326,8 @@ impl Call {
     }
 
     async fn delete(&self, body: Incoming) -> Answer {
-        let options = options::delete(&self.query, &self.json(body).await?)?;
+        let body = self.json(body).await?;
+        let options = options::delete(&self.query, &body)?;
         let kind = self.core.kind(&self.target.resource)?;
         match self.api.delete(&self.target, &options).await? {
             Deleted::Gone(object) if !kind.is_shown_when_deleted() => {
@@ -325,7 +342,9 @@ impl Call {
                 if kind.is(&JOBS) && options.propagation == Propagation::Default {
                     warnings.push(PODS_STAY.to_owned());
                 }
-                self.reply(StatusCode::OK, warnings, |view| view.one(&object))
+                let is_accepted = options::declines_orphans(&self.query, &body);
+                let code = if is_accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
+                self.reply(code, warnings, |view| view.one(&object))
             }
         }
     }

@@ -146,6 +146,16 @@ pub fn delete(query: &Query, body: &[u8]) -> Result<DeleteOptions, Status> {
     })
 }
 
+/// True if a deletion has `orphanDependents: false`. Only such a request gets 202 while its object
+/// is terminating.
+pub fn declines_orphans(query: &Query, body: &[u8]) -> bool {
+    if body.iter().all(u8::is_ascii_whitespace) {
+        return query.has("orphanDependents") && !query.flag("orphanDependents");
+    }
+    let options = skiff_kinds::eviction::decode_delete_options(body);
+    options.is_ok_and(|options| options["orphanDependents"] == false)
+}
+
 fn propagation(policy: &str, orphan: Option<bool>) -> Result<Propagation, Status> {
     match (policy, orphan) {
         ("", None) => Ok(Propagation::Default),

@@ -50,6 +50,7 @@ mod raw_http;
 mod reads;
 mod records;
 mod rest;
+mod rest_statuses;
 mod service_cidrs;
 mod services;
 mod store_watch;

@@ -251,3 +251,23 @@ async fn a_dry_run_is_told_what_is_taken() {
     let dry = skiff_client::WriteOptions { dry_run: true, ..Default::default() };
     assert_eq!(server.api.create(&all, second.into(), &dry).await.unwrap_err().code, 422);
 }
+
+#[tokio::test]
+async fn a_load_balancer_gives_up_its_node_ports() {
+    let server = Server::start().await;
+    let balancer = service("web", json!({"type": "LoadBalancer"}));
+    let created = server.create(&SERVICES, "default", balancer).await.unwrap();
+    assert!(value(&created)["spec"]["ports"][0]["nodePort"].is_number());
+    let patch = json!({"spec": {"allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]}});
+    let updated = server.merge(&one(&SERVICES, "web"), patch).await.unwrap();
+    assert_eq!(value(&updated)["spec"]["ports"][0]["nodePort"], Value::Null);
+}
+
+#[tokio::test]
+async fn an_external_name_has_no_internal_traffic_policy() {
+    let server = Server::start().await;
+    server.create(&SERVICES, "default", service("web", json!({}))).await.unwrap();
+    let patch = json!({"spec": {"type": "ExternalName", "externalName": "a.test"}});
+    let updated = server.merge(&one(&SERVICES, "web"), patch).await.unwrap();
+    assert_eq!(value(&updated)["spec"]["internalTrafficPolicy"], Value::Null);
+}

@@ -128,8 +128,15 @@ type: kubernetes.io/service-account-token
         "{{apiVersion: authentication.k8s.io/v1, kind: TokenReview, spec: {{token: {token}}}}}"
     );
     let file = cluster.path("review.yaml");
-    std::fs::write(&file, review).expect("written");
+    std::fs::write(&file, &review).expect("written");
     let user = ["create", "-f", &file.to_string_lossy(), "-o", "jsonpath={.status.user.username}"];
+    assert_eq!(cluster.skiff(&user), "system:serviceaccount:default:robot");
+
+    cluster.skiff(&["patch", "secret", "robot", "-p", r#"{"data": {"token": null}}"#]);
+    cluster.skiff(&["wait", "secret/robot", "--for=jsonpath={.data.token}"]);
+    assert_eq!(cluster.skiff(&user), "", "the replaced token");
+    let new_token = cluster.skiff(&["get", "secret", "robot", "-o", decoded]);
+    std::fs::write(&file, review.replace(&token, &new_token)).expect("written");
     assert_eq!(cluster.skiff(&user), "system:serviceaccount:default:robot");
 
     cluster.skiff(&["delete", "serviceaccount", "robot"]);

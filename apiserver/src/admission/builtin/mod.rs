@@ -18,6 +18,7 @@ mod runtime_class;
 mod service_account;
 mod service_cidr;
 mod storage_class;
+mod storage_protection;
 mod topology_labels;
 mod vertical_autoscaler;
 
@@ -55,6 +56,7 @@ static PLUGINS: &[(&dyn BuiltinPlugin, Option<&str>)] = &[
     (&topology_labels::TopologyLabels, Some("PodTopologyLabels")),
     (&ingress_class::DefaultClass, Some("DefaultIngressClass")),
     (&storage_class::Claims, None),
+    (&storage_protection::Protection, Some("StorageObjectInUseProtection")),
     (&role_escalation::Escalation, None),
     (&anonymous_binding::AnonymousBinding, None),
     (&certificates::Certificates, None),

@@ -4,6 +4,9 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use skiff_proto::model::Secret;
 use skiff_proto::resource::{NODES, PODS, SECRETS, SERVICE_ACCOUNTS};
 use skiff_proto::{Resource, Timestamp};
 
@@ -41,12 +44,37 @@ impl Authenticators {
                 self.still_there(resource, namespace, bound, now).await?;
             }
         }
+        if let Some(secret) = secret.as_ref().filter(|_| claims.is_lasting()) {
+            self.check_not_replaced(namespace, &secret.name, token).await?;
+        }
         // A pod's token only tells of the node, and outlives it.
         if let (Some(node), None) = (node, pod) {
             self.still_there(&NODES, "", node, now).await?;
         }
         let stale_token = issuer.count_use(&claims, now);
         Ok(Authenticated { user: Arc::new(claims.user()), audiences: meant, stale_token })
+    }
+
+    /// The token that the controller put into a Secret is valid only while the Secret has it.
+    async fn check_not_replaced(
+        &self,
+        namespace: &str,
+        name: &str,
+        token: &str,
+    ) -> Result<(), String> {
+        let found = self.storage.lookup(&SECRETS, namespace, name).await;
+        let found = found.map_err(|status| status.message)?;
+        let secret: Option<Secret> = found.and_then(|entry| entry.object.parse().ok());
+        let is_current = secret.is_some_and(|secret| {
+            secret.type_ != "kubernetes.io/service-account-token"
+                || secret.data.get("token") == Some(&STANDARD.encode(token))
+        });
+        if is_current {
+            return Ok(());
+        }
+        Err(format!(
+            "service account token has been invalidated: secret {namespace}/{name} has another token"
+        ))
     }
 
     async fn still_there(

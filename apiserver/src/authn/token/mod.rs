@@ -52,7 +52,14 @@ pub struct Reference {
     pub uid: String,
 }
 
+/// The longest lifetime of a token, which the controller requests for Secrets.
+pub const MAX_SECONDS: i64 = 1 << 32;
+
 impl Claims {
+    pub fn is_lasting(&self) -> bool {
+        self.exp.saturating_sub(self.iat) >= MAX_SECONDS
+    }
+
     /// Namespace and name of the account; an error if the claims do not agree about it.
     pub fn account(&self) -> Result<(&str, &str), String> {
         let Bound { namespace, serviceaccount, .. } = &self.kubernetes;

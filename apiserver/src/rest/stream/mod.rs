@@ -90,6 +90,8 @@ pub async fn answer(
     target: Target,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Status> {
+    // Before the request's options are checked, so that a forbidden request always gets 403.
+    caller.authorize_stream(&target).await?;
     let caller = Edge::new(caller);
     match target.subresource.as_str() {
         "portforward" => forward::answer(core, caller, target, request).await,

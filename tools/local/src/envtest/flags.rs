@@ -17,7 +17,7 @@ use skiff_store::flags::boolean;
 /// Admission plugins that always run.
 const FIXED_PLUGINS: &str = "CertificateApproval CertificateSigning CertificateSubjectRestriction \
     DefaultStorageClass DefaultTolerationSeconds MutatingAdmissionPolicy MutatingAdmissionWebhook \
-    NamespaceLifecycle PersistentVolumeClaimResize ResourceQuota StorageObjectInUseProtection \
+    NamespaceLifecycle PersistentVolumeClaimResize ResourceQuota \
     ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 /// Plugins that skiff runs by default and kube-apiserver does not.
 const OPT_IN_PLUGINS: [&str; 2] = ["NodeRestriction", "ReservedPorts"];
@@ -25,26 +25,41 @@ const OPT_IN_PLUGINS: [&str; 2] = ["NodeRestriction", "ReservedPorts"];
 const AUTOSCALER_PLUGIN: &str = "VerticalPodAutoscaler";
 
 /// skiff has no feature gates. Its API behaves as if these were on, and the next ones off.
-const GATES_ON: &str = "AnyVolumeDataSource AuthorizePodWebsocketUpgradeCreatePermission \
-    CRDValidationRatcheting CSIServiceAccountTokenSecrets ClearingNominatedNodeNameAfterBinding \
-    ContainerRestartRules CustomResourceFieldSelectors DeploymentReplicaSetTerminatingReplicas \
-    EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume \
+const GATES_ON: &str = "APIResponseCompression AggregatedDiscoveryRemoveBetaType \
+    AllowServiceExternalIPs AnyVolumeDataSource AuthorizeNodeWithSelectors \
+    AuthorizePodWebsocketUpgradeCreatePermission AuthorizeWithSelectors \
+    CRDObservedGenerationTracking CRDValidationRatcheting CSIServiceAccountTokenSecrets \
+    ClearingNominatedNodeNameAfterBinding ContainerRestartRules CustomResourceFieldSelectors \
+    DeploymentReplicaSetTerminatingReplicas EnvFiles ExecProbeTimeout GracefulNodeShutdown \
+    HPAConfigurableTolerance HostnameOverride ImageMaximumGCAge ImageVolume \
     InPlacePodLevelResourcesVerticalScaling InPlacePodVerticalScaling \
     InPlacePodVerticalScalingInitContainers JobBackoffLimitPerIndex JobManagedBy \
-    JobPodReplacementPolicy JobSuccessPolicy MultiCIDRServiceAllocator \
+    JobPodReplacementPolicy JobSuccessPolicy KubeletFineGrainedAuthz KubeletPSI \
+    KubeletPodResourcesGet KubeletPodResourcesListUseActivePods LogarithmicScaleDown \
+    MatchLabelKeysInPodAffinity MatchLabelKeysInPodTopologySpread MultiCIDRServiceAllocator \
     MutableCSINodeAllocatableCount MutablePodResourcesForSuspendedJobs \
-    MutableSchedulingDirectivesForSuspendedJobs MutatingAdmissionPolicy PodLevelResources \
-    PodSchedulingReadiness PodTopologyLabelsAdmission PreferSameTrafficDistribution ProcMountType \
-    RelaxedServiceNameValidation RestartAllContainersOnContainerExits ServiceCIDRStatusFieldWiping \
-    SidecarContainers StructuredAuthenticationConfiguration TokenRequestServiceAccountUIDValidation \
-    UserNamespacesSupport ValidatingAdmissionPolicy WatchList";
+    MutableSchedulingDirectivesForSuspendedJobs MutatingAdmissionPolicy NFTablesProxyMode \
+    NodeInclusionPolicyInPodTopologySpread OpenAPIEnums OrderedNamespaceDeletion PodDeletionCost \
+    PodLevelResources PodLifecycleSleepAction PodLifecycleSleepActionAllowZero \
+    PodReadyToStartContainersCondition PodSchedulingReadiness PodTopologyLabelsAdmission \
+    PortForwardWebsockets PreferSameTrafficDistribution PreventStaticPodAPIReferences \
+    ProcMountType RecoverVolumeExpansionFailure RelaxedDNSSearchValidation \
+    RelaxedEnvironmentVariableValidation RelaxedServiceNameValidation \
+    RestartAllContainersOnContainerExits RetryGenerateName ServiceAccountTokenJTI \
+    ServiceAccountTokenNodeBinding ServiceAccountTokenNodeBindingValidation \
+    ServiceAccountTokenPodNodeInfo ServiceCIDRStatusFieldWiping SidecarContainers \
+    StaleControllerConsistencyDaemonSet StaleControllerConsistencyJob \
+    StaleControllerConsistencyReplicaSet StaleControllerConsistencyStatefulSet StorageVersionHash \
+    StructuredAuthenticationConfiguration SupplementalGroupsPolicy SystemdWatchdog \
+    TokenRequestServiceAccountUIDValidation TranslateStreamCloseWebsocketRequests \
+    UserNamespacesSupport ValidatingAdmissionPolicy VolumeAttributesClass WatchList";
 const GATES_OFF: &str = "AllAlpha CBORServingAndStorage ClusterTrustBundle \
     ConstrainedImpersonation CoordinatedLeaderElection GenericWorkload NodeDeclaredFeatures \
     PodCertificateRequest StorageVersionMigrator";
 /// The API stores the fields of these gates, but some of their behavior is missing.
 const GATES_INCOMPLETE: &str = "DRAAdminAccess DRAConsumableCapacity DRADeviceBindingConditions \
     DRADeviceTaints DRAExtendedResource DRAPartitionableDevices DRAPrioritizedList \
-    DRAResourceClaimDeviceStatus DynamicResourceAllocation VolumeAttributesClass";
+    DRAResourceClaimDeviceStatus DynamicResourceAllocation";
 
 #[derive(Debug, Args)]
 pub struct Flags {

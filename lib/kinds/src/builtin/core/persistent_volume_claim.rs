@@ -34,7 +34,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules {
     has_status: true,
     prepare_create: |claim| {
-        persistent_volume::begin(claim, skiff_proto::storage::CLAIM_PROTECTION);
+        persistent_volume::begin(claim);
         name_source(&mut claim["spec"]);
     },
     validate,

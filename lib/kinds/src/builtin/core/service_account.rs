@@ -1,5 +1,7 @@
 //! ServiceAccounts: who a pod is.
 
+use serde_json::Value;
+
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::references::{LOCAL_OBJECT_REFERENCE, OBJECT_REFERENCE};
 use crate::field_table::tables;
@@ -20,7 +22,18 @@ pub(crate) static KIND: Kind = Kind {
     ..Kind::DEFAULT
 };
 
-static RULES: Rules = Rules { ..Rules::DEFAULT };
+static RULES: Rules = Rules { warnings, ..Rules::DEFAULT };
+
+fn warnings(account: &Value, old: Option<&Value>) -> Vec<String> {
+    const KEY: &str = "kubernetes.io/enforce-mountable-secrets";
+    let has_annotation = |account: &Value| account["metadata"]["annotations"].get(KEY).is_some();
+    if !has_annotation(account) || old.is_some_and(has_annotation) {
+        return Vec::new();
+    }
+    vec![format!(
+        "metadata.annotations[{KEY}]: deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets"
+    )]
+}
 
 tables! {
     /// An identity that pods use to authenticate to the API server.

@@ -42,15 +42,8 @@ pub(crate) static KIND: Kind = Kind {
     ..Kind::DEFAULT
 };
 
-static RULES: Rules = Rules {
-    has_status: true,
-    prepare_create: |volume| {
-        begin(volume, skiff_proto::storage::VOLUME_PROTECTION);
-    },
-    validate,
-    validate_change,
-    ..Rules::DEFAULT
-};
+static RULES: Rules =
+    Rules { has_status: true, prepare_create: begin, validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
     /// Storage that exists independently of pods. Pods use it through a PersistentVolumeClaim that
@@ -170,15 +163,9 @@ const NOT_A_SOURCE: &[&str] = &[
     "volumeAttributesClassName",
 ];
 
-/// A new volume or claim waits, and while it is in use it does not go away.
-pub(crate) fn begin(object: &mut Value, protection: &str) {
+/// A new volume or claim waits.
+pub(crate) fn begin(object: &mut Value) {
     object["status"] = json!({"phase": "Pending"});
-    let finalizers = &mut object["metadata"]["finalizers"];
-    match finalizers.as_array_mut() {
-        Some(given) if given.iter().any(|finalizer| finalizer == protection) => {}
-        Some(given) => given.push(protection.into()),
-        None => *finalizers = json!([protection]),
-    }
 }
 
 fn validate(volume: &Value) -> Vec<FieldError> {

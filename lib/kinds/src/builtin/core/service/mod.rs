@@ -58,7 +58,9 @@ fn defaults(object: &mut Value) {
             port.insert("targetPort".to_owned(), number);
         }
     }
-    if kind != "ExternalName" {
+    if kind == "ExternalName" {
+        spec.remove("internalTrafficPolicy");
+    } else {
         spec.entry("internalTrafficPolicy").or_insert(json!("Cluster"));
     }
     let external = spec.get("externalIPs").and_then(Value::as_array).is_some_and(|l| !l.is_empty());
@@ -113,7 +115,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
             put(&mut new["spec"], "ipFamilyPolicy", old["spec"].get("ipFamilyPolicy").cloned());
         }
     }
-    if has_node_ports(new) && has_node_ports(old) {
+    if allocates_node_ports(new) && allocates_node_ports(old) {
         keep_node_ports(new, old);
     }
     let said = number(&new["spec"], HEALTH_CHECK).unwrap_or(0) != 0;
@@ -138,6 +140,11 @@ fn has_cluster_ip(service: &Value) -> bool {
 
 fn has_node_ports(service: &Value) -> bool {
     matches!(type_of(service), "NodePort" | "LoadBalancer")
+}
+
+fn allocates_node_ports(service: &Value) -> bool {
+    let is_off = service["spec"]["allocateLoadBalancerNodePorts"] == false;
+    type_of(service) == "NodePort" || (type_of(service) == "LoadBalancer" && !is_off)
 }
 
 /// Clears what only the old type could have, where the client left it as it was: so a change of
