@@ -6,6 +6,7 @@ mod acme;
 mod adoption;
 mod apiservice;
 mod attachdetach;
+mod attributesclass;
 mod backends;
 mod caches;
 mod certificates;

@@ -49,8 +49,9 @@ pub fn controller_reference(owner: &Object) -> Value {
     })
 }
 
-/// Adds the controller reference to an orphan.
+/// Adds the controller reference to an orphan. It replaces an ordinary reference to the same owner.
 pub fn adopt(object: &mut Value, owner: &Object) {
+    release(object, owner.uid());
     push(&mut object["metadata"]["ownerReferences"], controller_reference(owner));
 }
 
@@ -101,7 +102,7 @@ mod tests {
         let owner = object(
             &json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "rs", "uid": "me"}}),
         );
-        let mut pod = json!({"metadata": {"name": "p"}});
+        let mut pod = json!({"metadata": {"name": "p", "ownerReferences": [{"uid": "me"}]}});
         adopt(&mut pod, &owner);
         assert_eq!(
             pod["metadata"]["ownerReferences"],

@@ -12,6 +12,7 @@ use crate::accounts::{self, Accounts, Ready};
 use crate::acme;
 use crate::apiservice::ApiServiceController;
 use crate::attachdetach::AttachDetachController;
+use crate::attributesclass::AttributesClassController;
 use crate::certificates::CertificateController;
 use crate::config::{Config, ConfigError, Part};
 use crate::context::Context;
@@ -19,7 +20,7 @@ use crate::cronjob::CronJobController;
 use crate::csi::CsiController;
 use crate::daemonset::DaemonSetController;
 use crate::deployment::DeploymentController;
-use crate::disruption::DisruptionController;
+use crate::disruption::{DisruptionController, StaleTargets};
 use crate::endpoints::EndpointsController;
 use crate::endpointslice::EndpointSliceController;
 use crate::endpointslicemirroring::EndpointSliceMirroringController;
@@ -142,6 +143,7 @@ fn controllers(context: &Context) -> Vec<Arc<dyn Controller>> {
     add(Part::Job, &|| StrayPods::new(&of("job-controller")));
     add(Part::CronJob, &|| CronJobController::new(&of("cronjob-controller")));
     add(Part::Disruption, &|| DisruptionController::new(&of("disruption-controller")));
+    add(Part::Disruption, &|| StaleTargets::new(&of("disruption-controller")));
     add(Part::ResourceQuota, &|| QuotaController::new(&of("resourcequota-controller")));
     add(Part::HorizontalAutoscaler, &|| {
         AutoscalerController::new(&of("horizontal-pod-autoscaler"))
@@ -161,6 +163,9 @@ fn controllers(context: &Context) -> Vec<Arc<dyn Controller>> {
     add(Part::NodeLifecycle, &|| NodeLifecycleController::new(&of("node-controller")));
     add(Part::PodGc, &|| PodGcController::new(&of("pod-garbage-collector")));
     add(volume_part, &|| VolumeController::new(&of("persistent-volume-binder")));
+    add(Part::AttributesClassProtection, &|| {
+        AttributesClassController::new(&of("volumeattributesclass-protection-controller"))
+    });
     add(Part::EphemeralVolume, &|| {
         EphemeralVolumeController::new(&of("ephemeral-volume-controller"))
     });

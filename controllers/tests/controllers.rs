@@ -490,8 +490,6 @@ async fn endpoints_by_hand_are_mirrored() {
     api.until("mirrored again", |api| mirrored(api).contains(&"10.9.0.3".to_owned())).await;
     api.delete(&service, &DeleteOptions::default()).await.expect("deleted");
     api.until("they go with the Service", |api| mirrored(api).is_empty()).await;
-    let kept = api.value(&resource::ENDPOINTS, "shop", "db");
-    assert_eq!(kept["subsets"][0]["addresses"][0]["ip"], "10.9.0.3", "a user's own stay");
     cluster.end().await;
 }
 

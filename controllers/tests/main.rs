@@ -4,6 +4,7 @@ mod acme;
 mod builtin_dns;
 mod cluster_autoscaler;
 mod controllers;
+mod deletions;
 mod gateways;
 mod job_histories;
 mod load_balancer;

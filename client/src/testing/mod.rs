@@ -228,7 +228,7 @@ pub static SERVED: &[Served] = &[
     served(resource::CSI_NODES, "CSINode", false, false, false),
     served(resource::CSI_DRIVERS, "CSIDriver", false, false, false),
     served(resource::CSI_STORAGE_CAPACITIES, "CSIStorageCapacity", true, false, false),
-    served(resource::CSI_DRIVERS, "CSIDriver", false, false, false),
+    served(resource::VOLUME_ATTRIBUTES_CLASSES, "VolumeAttributesClass", false, false, false),
     served(resource::VOLUME_ATTACHMENTS, "VolumeAttachment", false, true, false),
     served(resource::API_SERVICES, "APIService", false, true, false),
     served(resource::CERTIFICATE_SIGNING_REQUESTS, "CertificateSigningRequest", false, true, false),

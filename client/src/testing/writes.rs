@@ -129,8 +129,13 @@ impl State {
             }
             "status" if served.has_status => {
                 let status = new.get("status").cloned();
+                let annotations = new["metadata"].get("annotations").cloned();
                 new = old.clone();
                 put(&mut new, "status", status);
+                // The Deployment controller writes its revision this way.
+                if target.resource == resource::DEPLOYMENTS {
+                    put(&mut new["metadata"], "annotations", annotations);
+                }
             }
             "finalize" if target.resource == resource::NAMESPACES => {
                 let finalizers = new["spec"]["finalizers"].take();

@@ -8,7 +8,7 @@ use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Queue, Target};
 use skiff_proto::csi::{
-    ATTACHED_BY_DRIVER, ISCSI_ATTACHER, attachment_name, iscsi_handle, migration,
+    ATTACHED_BY_DRIVER, ISCSI_ATTACHER, attachment_name, iscsi_handle, migration, unique_name,
 };
 use skiff_proto::model::{CsiPersistentVolume, Node, PersistentVolume, VolumeAttachment};
 use skiff_proto::storage::LOCAL;
@@ -131,6 +131,9 @@ impl AttachDetachController {
 
     fn users(&self, volume: &str) -> Vec<Pod> {
         let volume = self.caches.volumes.named(volume);
+        // The pods of a later claim with the same name use another volume.
+        let volume =
+            volume.filter(|one| !matches!(&*one.value.status.phase, "Released" | "Failed"));
         let claim = volume.and_then(|volume| volume.value.spec.claim_ref.clone());
         let Some(claim) = claim else { return Vec::new() };
         let pods = self.caches.pods.by(&term::claim(&claim.namespace, &claim.name));
@@ -203,6 +206,22 @@ impl AttachDetachController {
         Ok(())
     }
 
+    /// True if the node reports the attached volume as mounted. It needs no PersistentVolume.
+    async fn is_in_use(&self, attachment: &VolumeAttachment) -> Result<bool> {
+        let spec = &attachment.spec;
+        let target = Target::one(&resource::NODES, "", &spec.node_name);
+        let Some(node) = self.writer.find(&target).await? else { return Ok(false) };
+        let node: Node = parse(&resource::NODES, &node)?;
+        let mut csi = CsiPersistentVolume { driver: spec.attacher.clone(), ..Default::default() };
+        let prefix = unique_name(&csi);
+        let mut handles = node.status.volumes_in_use.iter().filter_map(|n| n.strip_prefix(&prefix));
+        let is_listed = handles.any(|handle| {
+            handle.clone_into(&mut csi.volume_handle);
+            attachment_name(&csi, &spec.node_name) == attachment.metadata.name
+        });
+        Ok(is_listed && !node.is_out_of_service())
+    }
+
     async fn detach(&self, name: &str) -> Result<()> {
         let Some(known) = self.caches.attachments.named(name) else {
             return Ok(());
@@ -239,7 +258,9 @@ impl Reconcile for AttachDetachController {
         let csi = csi.filter(|csi| csi.driver != LOCAL && self.is_attached_first(csi));
         let (Some(volume), Some(csi)) = (&volume, csi) else {
             for attachment in &attachments {
-                self.detach(attachment.object.name()).await?;
+                if !self.is_in_use(&attachment.value).await? {
+                    self.detach(attachment.object.name()).await?;
+                }
             }
             return Ok(Activation::of(attachments.len()));
         };

@@ -44,3 +44,17 @@ pub fn is_going(volume: &PersistentVolume) -> bool {
         && (holds(MADE_BY_DRIVER) || holds(ATTACHED_BY_DRIVER))
         && !holds(VOLUME_PROTECTION)
 }
+
+/// The VolumeAttributesClasses that a claim requests, has, or is being changed to.
+pub fn attributes_classes_of_claim(claim: &PersistentVolumeClaim) -> Vec<&str> {
+    let requested = &claim.spec.volume_attributes_class_name;
+    let current = &claim.status.current_volume_attributes_class_name;
+    let change = claim.status.modify_volume_status.as_ref();
+    let target = change.map(|change| &change.target_volume_attributes_class_name);
+    let names = [requested, current].into_iter().chain(target).map(String::as_str);
+    names.filter(|name| !name.is_empty()).collect()
+}
+
+pub fn attributes_classes_of_volume(volume: &PersistentVolume) -> Vec<&str> {
+    volume.spec.volume_attributes_class_name.as_deref().into_iter().collect()
+}

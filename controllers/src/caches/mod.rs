@@ -97,6 +97,8 @@ caches! {
     volumes: PersistentVolume = Store::new(&resource::PERSISTENT_VOLUMES, typed, for_whom)
         .only(|volumes| volumes.unread_when(is_for_a_claim));
     storage_classes: StorageClass = Store::new(&resource::STORAGE_CLASSES, typed, no_terms);
+    attributes_classes: Unread =
+        Store::new(&resource::VOLUME_ATTRIBUTES_CLASSES, unread, no_terms);
     attachments: VolumeAttachment =
         Store::new(&resource::VOLUME_ATTACHMENTS, typed, of_volume);
     csi_drivers: CsiDriver = Store::new(&resource::CSI_DRIVERS, typed, no_terms);
@@ -276,6 +278,11 @@ pub mod term {
         format!("kept/{namespace}/{claim}")
     }
 
+    /// Claims and volumes that use a VolumeAttributesClass.
+    pub fn attributes_class(name: &str) -> String {
+        format!("attributes-class/{name}")
+    }
+
     /// Attachments of a PersistentVolume.
     pub fn volume(name: &str) -> String {
         format!("volume/{name}")
@@ -407,7 +414,9 @@ fn what_is_open(claim: &Entry<PersistentVolumeClaim>) -> Vec<String> {
     let growing = grows.then(|| term::GROWING.to_owned());
     let source = skiff_proto::storage::source_claim(&claim.value).filter(|_| open.is_some());
     let clone = source.map(|source| term::clone_of(claim.object.namespace(), source));
-    [open, awaiting, driven, growing, clone, leaving(&claim.object)].into_iter().flatten().collect()
+    let states = [open, awaiting, driven, growing, clone, leaving(&claim.object)];
+    let classes = csi::attributes_classes_of_claim(&claim.value);
+    states.into_iter().flatten().chain(classes.into_iter().map(term::attributes_class)).collect()
 }
 
 fn leaving(object: &Object) -> Option<String> {
@@ -423,7 +432,9 @@ fn for_whom(volume: &Entry<PersistentVolume>) -> Vec<String> {
     let named = named.map(|folder| term::folder(folder));
     let driven = csi::is_going(&volume.value).then(|| term::DRIVEN.to_owned());
     let more = named.into_iter().chain(driven).chain(leaving(&volume.object));
-    std::iter::once(whom).chain(more).collect()
+    let classes = csi::attributes_classes_of_volume(&volume.value);
+    let classes = classes.into_iter().map(term::attributes_class);
+    std::iter::once(whom).chain(more).chain(classes).collect()
 }
 
 fn of_volume(attachment: &Entry<VolumeAttachment>) -> Vec<String> {

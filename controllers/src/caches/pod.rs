@@ -35,6 +35,8 @@ pub struct PodView {
     pub tolerations: Arc<Vec<Toleration>>,
     /// It has volumes whose claims are made for it.
     pub has_ephemeral_volumes: bool,
+    /// Its condition `DisruptionTarget` is True.
+    pub is_disruption_target: bool,
     /// The claims of its volumes, those that are made for it as well.
     pub claims: Box<[Box<str>]>,
     /// Of the pods of Jobs alone.
@@ -135,6 +137,10 @@ fn view_of(outline: PodOutline) -> PodView {
             .collect(),
         tolerations: TOLERATIONS.intern(keys, &spec.tolerations),
         has_ephemeral_volumes: spec.volumes.iter().any(|volume| volume.ephemeral.is_some()),
+        is_disruption_target: status
+            .conditions
+            .iter()
+            .any(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True"),
         claims: Box::default(),
         job: None,
     };

@@ -9,6 +9,7 @@ pub enum Part {
     Acme,
     ApiService,
     AttachDetach,
+    AttributesClassProtection,
     Certificates,
     CronJob,
     Csi,
@@ -97,7 +98,7 @@ const CONTROLLERS: &[(&str, &str, Place)] = &[
     ("token-cleaner", "tokencleaner", Missing),
     ("ttl", "ttl", Missing),
     ("ttl-after-finished", "ttl-after-finished", Here(Part::Job)),
-    ("volumeattributesclass-protection", "", Missing),
+    ("volumeattributesclass-protection", "", Here(Part::AttributesClassProtection)),
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -131,7 +132,8 @@ pub struct Selection(BTreeSet<Part>);
 impl Selection {
     /// Garbage collection, namespace deletion and the removal of protection finalizers.
     pub fn for_deletions() -> Self {
-        Self([Part::GarbageCollector, Part::Namespace, Part::VolumeProtection].into())
+        let protection = [Part::VolumeProtection, Part::AttributesClassProtection];
+        Self([Part::GarbageCollector, Part::Namespace].into_iter().chain(protection).collect())
     }
 
     pub(crate) fn has(&self, part: Part) -> bool {

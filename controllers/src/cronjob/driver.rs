@@ -1,8 +1,10 @@
 //! Carries out the plans for CronJobs. Nothing ticks: one timer waits for the next that is due.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
@@ -14,7 +16,7 @@ use super::plan::{self, Observed, Plan};
 use super::zones;
 use crate::caches::job::JobView;
 use crate::caches::pod::{controller_key, controller_of};
-use crate::caches::{CACHE_TIMEOUT, Caches, Expectations, read, term};
+use crate::caches::{CACHE_TIMEOUT, Caches, Expectations, Unread, read, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Chain, Result, Writer, parse_entry};
@@ -26,6 +28,8 @@ pub struct CronJobController {
     recorder: Recorder,
     /// The time of the last Job must be seen before the next is made.
     written: Expectations,
+    /// The CronJobs whose schedule or time zone has changed since their last reconcile.
+    rescheduled: Mutex<HashSet<ObjectKey>>,
 }
 
 impl CronJobController {
@@ -36,8 +40,16 @@ impl CronJobController {
             queue: Queue::by_namespace(),
             recorder: context.recorder("cronjob-controller"),
             written: Expectations::default(),
+            rescheduled: Mutex::default(),
         });
-        context.caches.cron_jobs.enqueue(&controller.queue);
+        context.caches.cron_jobs.notify(&controller, |this, change| {
+            if change.old.zip(change.new).is_some_and(|(old, new)| is_rescheduled(old, new)) {
+                this.rescheduled.lock().insert(change.key.clone());
+            } else {
+                this.rescheduled.lock().remove(change.key);
+            }
+            this.queue.add(change.key.clone());
+        });
         context.caches.jobs.notify(&controller, |this, change| {
             // Only its beginning and its end matter.
             let same = |old: &Entry<_>, new: &Entry<_>| {
@@ -132,6 +144,17 @@ impl CronJobController {
     }
 }
 
+fn is_rescheduled(old: &Entry<Unread>, new: &Entry<Unread>) -> bool {
+    let generation = |entry: &Entry<Unread>| entry.object.index.metadata.generation;
+    let schedule = |entry: &Entry<Unread>| {
+        let spec = entry.object.parse::<CronJob>().ok()?.spec;
+        Some((spec.schedule, spec.time_zone))
+    };
+    old.object.uid() == new.object.uid()
+        && generation(old) != generation(new)
+        && schedule(old) != schedule(new)
+}
+
 impl Reconcile for CronJobController {
     type Key = ObjectKey;
 
@@ -155,6 +178,10 @@ impl Reconcile for CronJobController {
         let now = SystemTime::now();
         let observed = Observed { cron_job: &cron_job, jobs: &jobs, zone: zone.as_ref(), now };
         let Plan { delete, create, mut status, events, recheck } = plan::plan(observed);
+        // The edit itself does not start the Job that the new schedule would have run before.
+        if self.rescheduled.lock().remove(key) && create.is_some() {
+            return Ok(Activation::default().recheck(recheck));
+        }
         let actions = delete.len() + usize::from(create.is_some());
         for (is_warning, reason, message) in events {
             let about = reference(&cron_job.object);

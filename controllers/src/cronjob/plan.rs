@@ -128,12 +128,10 @@ fn schedule(observed: &Observed<'_>, plan: &mut Plan, now: SystemTime) {
         }
     };
     let seconds = Timestamp::seconds(now).unix();
-    let Some(next) = schedule.after(seconds, zone) else {
+    if schedule.after(seconds, zone).is_none() {
         let words = format!("invalid schedule: {} : it matches no date", spec.schedule);
         return warn("InvalidSchedule", words);
-    };
-    let next = Timestamp::from_unix(next).map(|next| next.system_time());
-    plan.recheck = next.and_then(|next| next.duration_since(now).ok());
+    }
 
     let created = cron_job.object.index.metadata.creation_timestamp;
     let last = cron_job.value.status.last_schedule_time.or(created);
@@ -146,6 +144,9 @@ fn schedule(observed: &Observed<'_>, plan: &mut Plan, now: SystemTime) {
     };
     let from = from.max(deadline.unwrap_or(i64::MIN));
     let due = schedule.latest(from, seconds, zone);
+    // An `@every` interval counts from the previous time, not from this reconcile.
+    let next = schedule.after(due.unwrap_or(from), zone).and_then(Timestamp::from_unix);
+    plan.recheck = next.and_then(|next| next.system_time().duration_since(now).ok());
     // The source of a migration may have run any time until the copy was resumed.
     let is_migrated = cron_job.value.metadata.annotations.contains_key(MIGRATED_FROM);
     if is_migrated && cron_job.value.status.last_schedule_time.is_none() {
@@ -444,5 +445,13 @@ mod tests {
             now: at("2024-05-01T12:00:00Z"),
         });
         assert_eq!(lost.events[0].1, "UnknownTimeZone");
+    }
+
+    #[test]
+    fn an_interval_counts_from_the_last_run_whenever_the_cron_job_is_reconciled() {
+        let hourly = cron_job(json!({"schedule": "@every 1h"}));
+        for (now, minutes) in [("2024-05-01T08:40:00Z", 20), ("2024-05-01T09:10:00Z", 50)] {
+            assert_eq!(look(&hourly, &[], now).recheck, Some(Duration::from_secs(minutes * 60)));
+        }
     }
 }

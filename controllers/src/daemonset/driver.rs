@@ -70,7 +70,10 @@ impl DaemonSetController {
     }
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
-        if let Some(old) = removed(change) {
+        // A changed set starts without the back-off of its earlier pods.
+        let generation = |set: &Entry<_>| set.object.index.metadata.generation;
+        let edited = change.old.filter(|old| change.new.map(generation) != Some(generation(old)));
+        if let Some(old) = removed(change).or(edited) {
             self.failed.lock().remove(old.object.uid());
         }
         match keeps_spec(change) {
@@ -113,6 +116,7 @@ impl DaemonSetController {
     fn note_failure(&self, set: &str, node: &str) {
         let mut failed = self.failed.lock();
         let nodes = failed.entry(set.to_owned()).or_default();
+        nodes.retain(|_, (_, until)| until.elapsed() < 2 * LAST_PAUSE);
         let new = || (Backoff::new(FIRST_PAUSE, LAST_PAUSE), Instant::now());
         let (backoff, until) = nodes.entry(node.to_owned()).or_insert_with(new);
         *until = Instant::now() + backoff.next();

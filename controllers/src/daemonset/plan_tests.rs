@@ -25,6 +25,7 @@ fn look_with_taints(rolling: &Value, pods: &[(&str, &str, i64)], taints: &Value)
         let name = format!("{node}-{hash}");
         pod(json!({
             "metadata": {"name": name, "namespace": "shop", "uid": name,
+                "deletionTimestamp": (*hash == "terminating").then_some("2024-01-01T00:00:00Z"),
                 "labels": {"app": "log", REVISION_LABEL: hash},
                 "ownerReferences": [{"kind": "DaemonSet", "name": "log", "uid": "set", "controller": true}]},
             "spec": {"nodeName": node},
@@ -89,4 +90,12 @@ fn a_surge_skips_a_node_that_takes_no_new_pods() {
 fn an_unavailable_old_pod_counts_against_max_unavailable() {
     let plan = look(&json!({"maxUnavailable": 1}), &[("a", "old", 60), ("b", "old", 4)]);
     assert_eq!(plan.actions, delete("b-old"));
+}
+
+#[test]
+fn a_surge_does_not_wait_for_a_pod_that_stays_terminating() {
+    let rolling = json!({"maxUnavailable": 0, "maxSurge": 1});
+    let taints = json!([{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]);
+    let plan = look_with_taints(&rolling, &[("a", "terminating", 60), ("b", "old", 60)], &taints);
+    assert_eq!(plan.actions, [Action::Create(vec!["b".into()])]);
 }

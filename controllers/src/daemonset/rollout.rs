@@ -87,6 +87,8 @@ pub fn next(
         match (new.as_slice(), old.as_slice()) {
             ([], [old]) if max_surge > 0 && node.verdict != Verdict::Runs => stranded.push(*old),
             ([new], []) if max_surge > 0 || is_available(new) => {}
+            // The pod of an unreachable node stays terminating, and is no surge.
+            ([], []) if max_surge > 0 => {}
             ([], [old]) if is_available(old) => healthy.push((name, *old)),
             ([], [old]) => broken.push((name, *old)),
             _ => moving += 1,

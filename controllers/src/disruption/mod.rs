@@ -4,5 +4,7 @@ mod driver;
 #[cfg(test)]
 mod history_tests;
 mod plan;
+mod stale_targets;
 
 pub use driver::DisruptionController;
+pub use stale_targets::StaleTargets;

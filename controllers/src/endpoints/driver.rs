@@ -1,9 +1,11 @@
 //! Carries out Endpoints plans.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Action};
@@ -27,6 +29,8 @@ pub struct EndpointsController {
     cluster_dns: Vec<SocketAddr>,
     services: Arc<ServiceQueue>,
     written: Written,
+    /// The UIDs of users' Endpoints whose Service without a selector was deleted. They go with it.
+    orphaned: Mutex<HashMap<ObjectKey, String>>,
 }
 
 impl EndpointsController {
@@ -38,6 +42,18 @@ impl EndpointsController {
             cluster_dns: context.config.cluster_dns.clone(),
             services: ServiceQueue::new(context, Pace::new(EACH, LONGEST), together),
             written: Written::default(),
+            orphaned: Mutex::default(),
+        });
+
+        context.caches.services.notify(&controller, |this, change| {
+            if change.new.is_some() {
+                this.orphaned.lock().remove(change.key);
+            } else if change.old.is_some_and(|old| old.value.spec.selector.is_empty())
+                && let Some(endpoints) = this.caches.endpoints.get(change.key)
+            {
+                this.orphaned.lock().insert(change.key.clone(), endpoints.object.uid().to_owned());
+                this.services.queue.add(change.key.clone());
+            }
         });
 
         context.caches.endpoints.notify(&controller, |this, change| {
@@ -48,6 +64,19 @@ impl EndpointsController {
 
         Workers::timed("endpoints", &controller, &controller.services.timers)
     }
+
+    async fn delete_orphaned(&self, key: &ObjectKey) -> Result<bool> {
+        let Some(uid) = self.orphaned.lock().get(key).cloned() else { return Ok(false) };
+        let cached = self.caches.endpoints.get(key).filter(|found| found.object.uid() == uid);
+        // The cache may not show yet that the Service was created again.
+        if let Some(endpoints) = &cached
+            && self.caches.services.fetch(key).await?.is_none()
+        {
+            self.writer.delete_object(&resource::ENDPOINTS, &endpoints.object).await?;
+        }
+        self.orphaned.lock().remove(key);
+        Ok(cached.is_some())
+    }
 }
 
 impl Reconcile for EndpointsController {
@@ -55,6 +84,9 @@ impl Reconcile for EndpointsController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let service = self.caches.services.get(key);
+        if service.is_none() && self.delete_orphaned(key).await? {
+            return Ok(Activation::of(1));
+        }
         if service.as_ref().is_some_and(|s| !members::selects_pods(&self.cluster_dns, s)) {
             return Ok(Activation::default());
         }

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skiff_proto::ObjectKey;
+use skiff_client::event::{Recorder, reference};
+use skiff_proto::{Object, ObjectKey};
 
 use super::plan::{self, Observed};
 use crate::backends::slice::Content;
@@ -13,13 +14,14 @@ use crate::caches::{Caches, read, term};
 use crate::context::Context;
 use crate::pace::Pace;
 use crate::worker::{Activation, Reconcile, Workers};
-use crate::write::{Failure, Result};
+use crate::write::{Chain, Failure, Result};
 
 pub struct EndpointSliceController {
     caches: Arc<Caches>,
     cluster_dns: Vec<SocketAddr>,
     services: Arc<ServiceQueue>,
     slices: SliceWriter,
+    recorder: Recorder,
 }
 
 impl EndpointSliceController {
@@ -30,12 +32,20 @@ impl EndpointSliceController {
             cluster_dns: context.config.cluster_dns.clone(),
             services: ServiceQueue::new(context, Pace::new(EACH, LONGEST), together),
             slices: SliceWriter::new(context),
+            recorder: context.recorder("endpoint-slice-controller"),
         });
 
         context.caches.endpoint_slices.notify(&controller, |this, change| {
             this.slices.slice_changed(&this.services.queue, change);
         });
         Workers::timed("endpointslice", &controller, &controller.services.timers)
+    }
+
+    fn report(&self, service: &Object, failure: &Failure) {
+        if !failure.is_race() && !failure.is_namespace_terminating() {
+            let message = format!("Cannot update the EndpointSlices: {}", Chain(failure));
+            self.recorder.warning(&reference(service), "FailedToUpdateEndpointSlices", message);
+        }
     }
 }
 
@@ -87,7 +97,9 @@ impl Reconcile for EndpointSliceController {
         }
         let activation = Activation::of(actions.len());
         for action in actions {
-            self.slices.execute(key, action, |new| new.new_slice(&service), Content::write).await?;
+            let written =
+                self.slices.execute(key, action, |new| new.new_slice(&service), Content::write);
+            written.await.inspect_err(|failure| self.report(&service.object, failure))?;
         }
         Ok(activation)
     }

@@ -12,7 +12,7 @@ use skiff_proto::model::{
 
 use crate::backends::members;
 use crate::backends::slice::{self, Content, MANAGED_BY_LABEL, same_ports};
-use crate::caches::pod::Pod;
+use crate::caches::pod::{Pod, controller_of};
 
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Upstream's `--max-endpoints-per-slice`.
@@ -39,7 +39,11 @@ pub fn plan(observed: Observed<'_>) -> Vec<Action> {
         slice.object.labels().get(MANAGED_BY_LABEL).is_some_and(|by| by == MANAGER)
             && !slice.object.is_terminating()
     };
-    let slices: Vec<Entry<EndpointSlice>> = slices.into_iter().filter(ours).collect();
+    let is_owned = |slice: &Entry<EndpointSlice>| {
+        controller_of(&slice.object).is_some_and(|owner| owner.uid == service.object.uid())
+    };
+    // The others are left from an earlier Service of this name, and would not be deleted with this one.
+    let (slices, left_over): (Vec<_>, Vec<_>) = slices.into_iter().filter(ours).partition(is_owned);
     let families = families(&service.value);
     let labels = labels(service);
     let mut actions: Vec<Action> = slices
@@ -52,6 +56,10 @@ pub fn plan(observed: Observed<'_>) -> Vec<Action> {
             slices.iter().filter(|slice| slice.value.address_type == family).collect();
         let groups = groups(service, &pods, family, node);
         actions.extend(reconcile(existing, groups, family, &labels));
+    }
+    // Last, so that the Service always has endpoints. A deletion that orphans them keeps them.
+    if !service.object.is_terminating() {
+        actions.extend(left_over.iter().map(|slice| Action::Delete(slice.object.key())));
     }
     actions
 }

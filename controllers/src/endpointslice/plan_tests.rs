@@ -248,3 +248,13 @@ fn hints_come_and_go_with_the_distribution() {
     assert_eq!(run(&near, vec![member(1, true)], &slices), []);
     assert_eq!(words(&run(&plain, vec![member(1, true)], &slices)), ["update web-0 1"]);
 }
+
+#[test]
+fn the_slices_of_an_earlier_service_are_replaced() {
+    let earlier = service(json!({}));
+    let pods = vec![member(0, true)];
+    let slices = apply(&earlier, vec![], &run(&earlier, pods.clone(), &[]));
+    let mut later: Value = earlier.object.parse().expect("json");
+    later["metadata"]["uid"] = json!("later");
+    assert_eq!(words(&run(&entry(later), pods, &slices)), ["create 1", "delete web-0"]);
+}

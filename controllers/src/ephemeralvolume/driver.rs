@@ -10,8 +10,8 @@ use skiff_proto::model::{PersistentVolumeClaim, Pod};
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Missing};
-use crate::caches::Caches;
-use crate::caches::pod::{PodView, controller_key};
+use crate::caches::pod::PodView;
+use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer, parse};
@@ -49,8 +49,10 @@ impl EphemeralVolumeController {
 
     fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
         let (Some(old), None) = (change.old, change.new) else { return };
-        if let Some(owner) = controller_key(&old.object, "Pod") {
-            self.queue.add(owner);
+        // Not only its owner: another pod may have been waiting for the name.
+        let users = self.caches.pods.by(&term::claim(old.object.namespace(), old.object.name()));
+        for pod in users.iter().filter(|pod| pod.value.has_ephemeral_volumes) {
+            self.queue.add(pod.object.key());
         }
     }
 }

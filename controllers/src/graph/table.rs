@@ -46,7 +46,9 @@ pub fn preferred(served: &[ResourceInfo]) -> Vec<&ResourceInfo> {
 /// Whether the graph holds this resource. Events come and go in masses and own nothing.
 fn is_followed(info: &ResourceInfo) -> bool {
     let can = |verb: &str| info.verbs.iter().any(|v| v == verb);
-    info.resource.plural != "events" && can("list") && can("watch") && can("delete")
+    let is_event =
+        info.resource.plural == "events" && matches!(&*info.resource.group, "" | "events.k8s.io");
+    !is_event && can("list") && can("watch") && can("delete")
 }
 
 impl Table {

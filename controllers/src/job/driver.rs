@@ -14,12 +14,13 @@ use skiff_kit::clock::Stopwatch;
 use skiff_proto::model::{Job, JobStatus};
 use skiff_proto::{ObjectKey, resource};
 
+use super::backoff::Failures;
 use super::plan::{self, Action, Observed, Plan};
 use super::template::new_pod;
 use super::tracking::untrack;
 use crate::adoption;
-use crate::caches::job::JobView;
 use crate::caches::job::facts::{TRACKING, is_tracked};
+use crate::caches::job::{JobView, finished_at};
 use crate::caches::pod::PodView;
 use crate::caches::store::removed;
 use crate::caches::{Caches, Expectations};
@@ -49,6 +50,8 @@ pub struct JobController {
     untracked: Mutex<HashMap<String, HashSet<String>>>,
     /// By the Job's uid, for those with a running deadline or TTL.
     stopwatches: Mutex<HashMap<String, Stopwatch>>,
+    /// By the Job's uid, for unfinished Jobs whose pods have failed.
+    failures: Mutex<HashMap<String, Failures>>,
 }
 
 impl JobController {
@@ -65,6 +68,7 @@ impl JobController {
             written: Expectations::default(),
             untracked: Mutex::default(),
             stopwatches: Mutex::default(),
+            failures: Mutex::default(),
         });
         context.caches.jobs.notify(&controller, Self::job_changed);
         context.caches.pods.notify(&controller, Self::pod_changed);
@@ -82,10 +86,26 @@ impl JobController {
         Some(start + stopwatch.elapsed())
     }
 
+    fn plan(&self, observed: Observed<'_>) -> Plan {
+        let job = observed.job;
+        let mut failures = self.failures.lock().remove(job.object.uid()).unwrap_or_default();
+        let plan = plan::plan(observed, &mut failures);
+        if !failures.is_empty() && finished_at(&job.value.status).is_none() {
+            let mut all = self.failures.lock();
+            // Checked under the lock, so that the entry of a deleted Job cannot stay behind.
+            let cached = self.caches.jobs.get(&job.object.key());
+            if cached.is_some_and(|cached| cached.object.uid() == job.object.uid()) {
+                all.insert(job.object.uid().to_owned(), failures);
+            }
+        }
+        plan
+    }
+
     fn job_changed(&self, change: &Change<'_, JobView>) {
         if let Some(old) = removed(change) {
             self.untracked.lock().remove(old.object.uid());
             self.stopwatches.lock().remove(old.object.uid());
+            self.failures.lock().remove(old.object.uid());
         }
         self.queue.add(change.key.clone());
     }
@@ -190,7 +210,7 @@ impl JobController {
         let target = Target::of(&resource::JOBS, &job.object);
         // The TTL may have been extended since the cache saw the Job.
         let options = DeleteOptions {
-            propagation: Propagation::Background,
+            propagation: Propagation::Foreground,
             resource_version: job.object.resource_version().to_owned(),
             ..DeleteOptions::default()
         };
@@ -228,7 +248,7 @@ impl Reconcile for JobController {
             now,
             timer_now: self.timer_now(&job).unwrap_or(now),
         };
-        let Plan { actions, recheck } = plan::plan(observed);
+        let Plan { actions, recheck } = self.plan(observed);
         let activation = Activation::of(actions.len()).recheck(recheck);
         self.execute(&job, actions).await?;
         Ok(activation.at_latest(self.pods.expectations.recheck(key)))

@@ -114,6 +114,11 @@ impl World {
     fn kubelet(&mut self, random: &mut Random, name: &str) {
         let Some(mut pod) = self.pods.now.get(name).cloned() else { return };
         let is_asked = !pod["metadata"]["deletionTimestamp"].is_null();
+        if is_asked && pod["status"]["phase"] == "Pending" {
+            // As the pod garbage collector does for a deleted pod without a node.
+            pod["status"]["phase"] = "Failed".into();
+            return self.change(name, pod);
+        }
         if is_asked && self.over.contains(name) {
             return;
         }
@@ -151,7 +156,7 @@ impl World {
             now: self.now().system_time(),
             timer_now: self.now().system_time(),
         };
-        let planned = plan(observed);
+        let planned = plan(observed, &mut Default::default());
         let is_busy = !planned.actions.is_empty();
         for action in planned.actions {
             if self.execute(random, faults, &job, action).is_err() {

@@ -35,10 +35,7 @@ impl Member {
         let state = match pod.value.phase {
             Phase::Succeeded => State::Succeeded,
             Phase::Failed => State::Failed,
-            // One that has no node has no kubelet to tell of its end.
-            _ if going && (!replaces_only_failed(spec) || pod.value.node_name.is_empty()) => {
-                State::Failed
-            }
+            _ if going && !replaces_only_failed(spec) => State::Failed,
             _ if going => State::Leaving,
             _ => State::Active,
         };

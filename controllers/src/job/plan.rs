@@ -8,13 +8,14 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::{Job, JobSpec, JobStatus};
 use skiff_proto::{ObjectKey, Selector, Timestamp};
 
+use super::backoff::Failures;
 use super::member::{Member, State};
 use super::per_index::PerIndex;
 use super::scale::{self, NewPod, Step};
 use super::tally::{End, Tally, count};
 use super::verdict::{self, Verdict};
 use crate::caches::job::finished_at;
-use crate::caches::pod::{Pod, is_active};
+use crate::caches::pod::Pod;
 use crate::conditions;
 use crate::ownership::Owner;
 use crate::podcontrol::{self, BURST_PODS, Claimed};
@@ -60,7 +61,8 @@ pub struct Plan {
     pub recheck: Option<Duration>,
 }
 
-pub fn plan(observed: Observed<'_>) -> Plan {
+/// `failures` carries the back-off from one plan of the Job to the next.
+pub fn plan(observed: Observed<'_>, failures: &mut Failures) -> Plan {
     let Observed { job, settled, now, timer_now, .. } = observed;
     let (spec, old) = (&job.value.spec, &job.value.status);
     if let Some(end) = finished_at(old) {
@@ -70,6 +72,12 @@ pub fn plan(observed: Observed<'_>) -> Plan {
         return Plan::default();
     }
     let (mut actions, members) = claim(observed);
+    // An adopted pod is counted only once it has the finalizer. Until then it would be replaced.
+    let is_adopted = |member: &Member| actions.contains(&Action::Adopt(member.pod.object.key()));
+    if !actions.is_empty() && members.iter().any(|m| m.state != State::Active && is_adopted(m)) {
+        return Plan { actions, recheck: None };
+    }
+    failures.observe(&members, now);
     let tally = Tally::new(spec, old, &members);
     let per_index = PerIndex::new(spec, old.failed_indexes.as_deref(), &members, &tally);
     let going = job.object.is_terminating();
@@ -82,7 +90,7 @@ pub fn plan(observed: Observed<'_>) -> Plan {
     if verdict.is_some() {
         actions.extend(heads.remove_all(&members));
     } else if settled && !going {
-        match scale::step(spec, &members, &tally, per_index.as_ref(), now) {
+        match scale::step(spec, &members, &tally, per_index.as_ref(), failures, now) {
             Step::Nothing => {}
             Step::Wait(wait) => recheck = Some(wait),
             Step::Create(pods) => {
@@ -134,7 +142,7 @@ fn claim(observed: Observed<'_>) -> (Vec<Action>, Vec<Member>) {
     let Observed { job, selector, candidates, untracked, .. } = observed;
     let terminating = job.object.is_terminating();
     let owner = Owner { uid: job.object.uid(), selector, terminating };
-    let Claimed { pods, adopt, release } = podcontrol::claim(&owner, candidates, is_active);
+    let Claimed { pods, adopt, release } = podcontrol::claim(&owner, candidates, |_| true);
     let members = pods.into_iter().map(|pod| Member::new(pod, &job.value.spec, untracked));
     let adopt = adopt.into_iter().map(Action::Adopt);
     (adopt.chain(release.into_iter().map(Action::Release)).collect(), members.collect())

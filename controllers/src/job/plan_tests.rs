@@ -8,6 +8,7 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::{Job, JobStatus};
 use skiff_proto::{ObjectKey, Timestamp};
 
+use super::backoff::Failures;
 use super::plan::{Action, Observed, Plan, plan};
 use super::scale::NewPod;
 use crate::caches::job::facts::{COMPLETION_INDEX, INDEX_FAILURES, TRACKING};
@@ -60,15 +61,18 @@ fn look(job: &Entry<Job>, pods: &[Value], settled: bool) -> Plan {
     let selector = job.value.spec.selector.compile().expect("a selector");
     let candidates: Vec<Pod> = pods.iter().cloned().map(pod).collect();
     let untracked = HashSet::from(["untracked".to_owned()]);
-    plan(Observed {
-        job,
-        selector: &selector,
-        candidates,
-        untracked: &untracked,
-        settled,
-        now: noon(),
-        timer_now: noon(),
-    })
+    plan(
+        Observed {
+            job,
+            selector: &selector,
+            candidates,
+            untracked: &untracked,
+            settled,
+            now: noon(),
+            timer_now: noon(),
+        },
+        &mut Failures::default(),
+    )
 }
 
 fn key(name: &str) -> ObjectKey {
@@ -299,15 +303,18 @@ fn a_step_forward_ends_neither_the_deadline_nor_the_ttl() {
         job(json!({"ttlSecondsAfterFinished": 3700}), json!({"conditions": [complete]})),
     ] {
         assert_eq!(super::plan::timer_start(&job.value), Timestamp::parse("2024-05-01T11:00:00Z"));
-        let planned = plan(Observed {
-            job: &job,
-            selector: &job.value.spec.selector.compile().expect("a selector"),
-            candidates: Vec::new(),
-            untracked: &HashSet::new(),
-            settled: true,
-            now: noon() + Duration::from_secs(48 * 3600),
-            timer_now: noon(),
-        });
+        let planned = plan(
+            Observed {
+                job: &job,
+                selector: &job.value.spec.selector.compile().expect("a selector"),
+                candidates: Vec::new(),
+                untracked: &HashSet::new(),
+                settled: true,
+                now: noon() + Duration::from_secs(48 * 3600),
+                timer_now: noon(),
+            },
+            &mut Failures::default(),
+        );
         assert_eq!(planned.recheck, Some(Duration::from_secs(100)));
     }
 }

@@ -36,6 +36,7 @@ pub fn step(
     members: &[Member],
     tally: &Tally,
     per_index: Option<&PerIndex<'_>>,
+    recent: &backoff::Failures,
     now: SystemTime,
 ) -> Step {
     let active: Vec<&Member> = members.iter().filter(|m| m.state == State::Active).collect();
@@ -52,11 +53,7 @@ pub fn step(
         return Step::Nothing;
     }
     if per_index.is_none() {
-        let ended = |state| {
-            let ended = members.iter().filter(move |member| member.state == state);
-            ended.map(Member::finished_at)
-        };
-        let wait = backoff::of_job(ended(State::Succeeded), ended(State::Failed), now);
+        let wait = recent.wait(now);
         if !wait.is_zero() {
             return Step::Wait(wait);
         }

@@ -54,10 +54,12 @@ pub fn plan(namespace: &Namespace, contents: &Contents, now: SystemTime) -> Vec<
     let done = contents.remaining.is_empty()
         && contents.failures.is_empty()
         && contents.discovery_failure.is_none();
-    if done {
+    status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
+    // A namespace that another finalizer keeps must not go on reporting content that is gone.
+    let stays = namespace.spec.finalizers.len() > 1 || !namespace.metadata.finalizers.is_empty();
+    if done && (!stays || status == namespace.status) {
         return vec![Action::Finalize];
     }
-    status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
     if status == namespace.status { vec![] } else { vec![Action::UpdateStatus(status)] }
 }
 

@@ -119,7 +119,7 @@ impl NodeLifecycleController {
             Some(_) => {}
         }
         let [old_zone, new_zone] =
-            [change.old, change.new].map(|node| node.map(|node| zones::of(node.object.labels())));
+            [change.old, change.new].map(|node| zones::counted_in(node?.object.labels()));
         let old = old_zone.as_deref().zip(change.old.map(is_ready));
         let new = new_zone.as_deref().zip(change.new.map(is_ready));
         let pace_changed = zones::recount(&mut self.zones.lock(), old, new);
@@ -183,7 +183,7 @@ impl NodeLifecycleController {
     /// `timeAdded` would include an outage of the control plane, when no node could report. For the
     /// same reason, a node that is not ready keeps its pods for one grace period after the start.
     fn evicts_from(&self, node: &str, taint: &Taint, started: Instant, now: Instant) -> Instant {
-        let key = (taint.key.clone(), taint.value.clone());
+        let key = timer_key(taint);
         let mut heard = self.heard.lock();
         let seen = heard.get_mut(node).map_or(now, |heard| *heard.taints.entry(key).or_insert(now));
         match [NOT_READY, UNREACHABLE].contains(&&*taint.key) {
@@ -195,8 +195,8 @@ impl NodeLifecycleController {
     fn forget_taints(&self, node: &Entry<Node>) {
         if let Some(heard) = self.heard.lock().get_mut(node.object.name()) {
             let taints = &node.value.spec.taints;
-            heard.taints.retain(|(key, value), _| {
-                taints.iter().any(|t| t.effect == NO_EXECUTE && t.key == *key && t.value == *value)
+            heard.taints.retain(|key, _| {
+                taints.iter().any(|taint| taint.effect == NO_EXECUTE && timer_key(taint) == *key)
             });
         }
     }
@@ -233,7 +233,7 @@ impl NodeLifecycleController {
         let zone = zones::of(node.object.labels());
         let mut all = self.zones.lock().clone();
         // A silent node counts as not ready before its status says so.
-        if is_ready(node) {
+        if is_ready(node) && zones::counted_in(node.object.labels()).is_some() {
             zones::recount(&mut all, Some((&zone, true)), Some((&zone, false)));
         }
         let Some(pace) = zones::pace(&all, &zone) else { return (false, None) };
@@ -315,6 +315,13 @@ impl NodeLifecycleController {
         let live = self.writer.find(&target).await?;
         Ok(live.filter(|live| live.uid() == pod.object.uid()))
     }
+}
+
+/// `not-ready` and `unreachable` share a timer. Otherwise a node that alternates between them would
+/// keep its pods permanently.
+fn timer_key(taint: &Taint) -> (String, String) {
+    let key = if taint.key == UNREACHABLE { NOT_READY } else { &taint.key };
+    (key.to_owned(), taint.value.clone())
 }
 
 fn is_ready(node: &Entry<Node>) -> bool {

@@ -11,6 +11,14 @@ const SLOW_PACE: Duration = Duration::from_secs(100);
 const LARGE: usize = 50;
 const MOST_PERCENT: usize = 55;
 
+/// A node with this label counts neither as ready nor as not ready in its zone.
+const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-disruption";
+
+/// The zone in which the node counts.
+pub fn counted_in(labels: &BTreeMap<String, String>) -> Option<String> {
+    (!labels.contains_key(EXCLUDED_LABEL)).then(|| of(labels))
+}
+
 /// Nodes without labels are a zone, too.
 pub fn of(labels: &BTreeMap<String, String>) -> String {
     let label = |name: &str| {
@@ -47,10 +55,15 @@ impl Zone {
 
 /// Between two nodes of this zone; `None`: no node is given up now. When no zone is left, the fault is here.
 pub fn pace(zones: &HashMap<String, Zone>, zone: &str) -> Option<Duration> {
-    if zones.values().all(|zone| zone.is_lost()) {
+    if are_all_lost(zones) {
         return None;
     }
-    zones.get(zone)?.pace()
+    // A zone is missing if all of its nodes are excluded.
+    zones.get(zone).map_or(Some(PACE), |zone| zone.pace())
+}
+
+fn are_all_lost(zones: &HashMap<String, Zone>) -> bool {
+    !zones.is_empty() && zones.values().all(|zone| zone.is_lost())
 }
 
 /// Counts a node as `new` instead of `old`, each a zone and whether the node is ready. Returns
@@ -62,7 +75,7 @@ pub fn recount(
 ) -> bool {
     let paces = |zones: &HashMap<String, Zone>| {
         let own = [old, new].map(|node| zones.get(node?.0)?.pace());
-        (own, zones.values().all(|zone| zone.is_lost()))
+        (own, are_all_lost(zones))
     };
     let before = paces(zones);
     for (node, step) in [(new, 1), (old, -1)] {

@@ -22,7 +22,7 @@ use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::volumes::{create_volume, waiting};
 use crate::worker::{Activation, Reconcile, Workers};
-use crate::write::{Failure, Result, Writer};
+use crate::write::{Failure, Result, Writer, add_finalizer};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Key {
@@ -470,6 +470,12 @@ fn folder(volume: &PersistentVolume) -> Option<String> {
     Some(format!("the directory {} on {node}", csi.volume_handle))
 }
 
+/// True if an update, such as `kubectl replace`, has dropped the finalizer.
+fn lacks(object: &Object, finalizer: &str) -> bool {
+    !object.is_terminating()
+        && object.index.metadata.finalizers.iter().all(|name| name != finalizer)
+}
+
 impl Reconcile for VolumeController {
     type Key = Key;
     const OVERBOOKED: usize = 4;
@@ -480,6 +486,13 @@ impl Reconcile for VolumeController {
                 let Some(claim) = self.caches.claims.get(key) else {
                     return Ok(Activation::default());
                 };
+                if lacks(&claim.object, storage::CLAIM_PROTECTION) {
+                    let protect =
+                        |claim: &mut Value| add_finalizer(claim, storage::CLAIM_PROTECTION);
+                    let claims = &resource::PERSISTENT_VOLUME_CLAIMS;
+                    self.claim_protection.update(claims, &claim.object, protect).await?;
+                    return Ok(Activation::of(1));
+                }
                 let actions = self.plan_claim(&claim).await?;
                 (claim.object, actions)
             }
@@ -487,6 +500,13 @@ impl Reconcile for VolumeController {
                 let Some(volume) = self.caches.volumes.named(name) else {
                     return Ok(Activation::default());
                 };
+                if lacks(&volume.object, storage::VOLUME_PROTECTION) {
+                    let protect =
+                        |volume: &mut Value| add_finalizer(volume, storage::VOLUME_PROTECTION);
+                    let volumes = &resource::PERSISTENT_VOLUMES;
+                    self.volume_protection.update(volumes, &volume.object, protect).await?;
+                    return Ok(Activation::of(1));
+                }
                 let claim = self.claim_of(&volume.value).await?;
                 let nodes = self.nodes_of(&volume.value);
                 let mut actions = reclaim::volume(&volume.value, claim.as_deref(), &nodes);

@@ -187,8 +187,14 @@ fn asked_for(
         (!is_kept_for(volume, claim)).then(why)
     } else {
         let other_class = volume.spec.storage_class_name != class_of(claim);
-        let why = storage::mismatch(volume, claim)
-            .or(other_class.then_some("storageClassName does not match"));
+        let attributes = volume.spec.volume_attributes_class_name.as_deref().unwrap_or_default();
+        let other_attributes = attributes != claim.spec.volume_attributes_class_name;
+        let is_deleted = volume.metadata.deletion_timestamp.is_some();
+        let why = is_deleted
+            .then_some("the volume is marked for deletion")
+            .or(storage::mismatch(volume, claim))
+            .or(other_class.then_some("storageClassName does not match"))
+            .or(other_attributes.then_some("volumeAttributesClassName does not match"));
         why.map(|why| {
             warn("VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}"))
         })

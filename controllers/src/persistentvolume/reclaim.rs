@@ -83,6 +83,10 @@ fn released(volume: &PersistentVolume, nodes: &[String]) -> Vec<Action> {
         }
         // Who has made it removes it.
         ("Delete", Some(_)) => return Vec::new(),
+        // The driver's provisioner also deletes a static volume, but only while it is Released.
+        ("Delete", None) if volume.spec.csi.as_ref().is_some_and(|csi| csi.driver != LOCAL) => {
+            return Vec::new();
+        }
         ("Delete", None) => (
             "VolumeFailedDelete",
             format!(

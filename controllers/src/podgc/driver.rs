@@ -1,4 +1,5 @@
 //! Watches for pods to remove. A key is the name of a node; the empty one stands for all ended pods.
+//! A key with a namespace is a pod that was deleted before it had a node.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,6 +48,9 @@ impl PodGcController {
             if change.new.is_some_and(|pod| pod.value.phase.is_terminal()) {
                 this.queue.add(ObjectKey::default());
             }
+            if change.new.is_some_and(plan::is_abandoned) {
+                this.queue.add(change.key.clone());
+            }
             let bound = |pod: &&Pod| !pod.value.node_name.is_empty();
             let Some(pod) = change.new.filter(bound) else { return };
             let was_there =
@@ -71,14 +75,27 @@ impl PodGcController {
         self.missing_since.lock().remove(&key.name);
     }
 
-    async fn remove_all(&self, pods: &[Pod], why: &str) -> Result<Activation> {
+    async fn fail_abandoned(&self, key: &ObjectKey) -> Result<Activation> {
+        let Some(pod) = self.caches.pods.get(key).filter(plan::is_abandoned) else {
+            return Ok(Activation::default());
+        };
+        let edit = |value: &mut Value| {
+            value["status"]["phase"] = "Failed".into();
+            value["status"]["observedGeneration"] = pod.object.index.metadata.generation.into();
+        };
+        self.writer.update_status(&resource::PODS, &pod.object, edit).await?;
+        Ok(Activation::of(1))
+    }
+
+    async fn remove_all(&self, pods: &[Pod]) -> Result<Activation> {
         for pod in pods {
-            self.remove(pod, why).await?;
+            self.remove(pod, None).await?;
         }
         Ok(Activation::of(pods.len()))
     }
 
-    async fn remove(&self, pod: &Pod, why: &str) -> Result<()> {
+    /// `disruption` is the message of a `DisruptionTarget` condition.
+    async fn remove(&self, pod: &Pod, disruption: Option<&str>) -> Result<()> {
         let target = Target::of(&resource::PODS, &pod.object);
         let uid = pod.object.uid();
         let Some(live) = self.writer.find(&target).await?.filter(|live| live.uid() == uid) else {
@@ -88,7 +105,9 @@ impl PodGcController {
             let edit = |value: &mut Value| {
                 value["status"]["phase"] = "Failed".into();
                 value["status"]["observedGeneration"] = live.index.metadata.generation.into();
-                disruption_target(value, "DeletionByPodGC", why, SystemTime::now());
+                if let Some(message) = disruption {
+                    disruption_target(value, "DeletionByPodGC", message, SystemTime::now());
+                }
             };
             self.writer.update_status(&resource::PODS, &live, edit).await?;
         }
@@ -103,18 +122,21 @@ impl Reconcile for PodGcController {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
+        if !key.namespace.is_empty() {
+            return self.fail_abandoned(key).await;
+        }
         if key.name.is_empty() {
             if self.caches.pods.count(term::ENDED) <= self.threshold {
                 return Ok(Activation::default());
             }
             let surplus = plan::surplus(self.caches.pods.by(term::ENDED), self.threshold);
-            return self.remove_all(&surplus, "PodGC: too many terminated pods").await;
+            return self.remove_all(&surplus).await;
         }
         let mut pods = self.caches.pods.by(&term::node(&key.name));
         if let Some(node) = self.caches.nodes.get(key) {
             self.forget(key);
             pods.retain(|pod| pod.object.is_terminating() && node.value.is_out_of_service());
-            return self.remove_all(&pods, "PodGC: node is out of service").await;
+            return self.remove_all(&pods).await;
         }
         let keys = match plan::plan(self.missing_for(&key.name), self.quarantine, &pods) {
             None => Vec::new(),
@@ -131,7 +153,7 @@ impl Reconcile for PodGcController {
             tracing::info!(node = key.name, pods = keys.len(), "node is gone, removing its pods");
         }
         for pod in keys.iter().filter_map(|key| self.caches.pods.get(key)) {
-            self.remove(&pod, "PodGC: node no longer exists").await?;
+            self.remove(&pod, Some("PodGC: node no longer exists")).await?;
         }
         self.forget(key);
         Ok(Activation::of(keys.len()))

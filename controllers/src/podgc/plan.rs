@@ -25,6 +25,12 @@ pub fn plan(missing_for: Duration, quarantine: Duration, pods: &[Pod]) -> Option
     Some(Action::Remove(pods.iter().map(|pod| pod.object.key()).collect()))
 }
 
+/// True if a finalizer keeps a deleted pod that has no node. No kubelet will report its end, which
+/// the finalizer's controller may be waiting for.
+pub fn is_abandoned(pod: &Pod) -> bool {
+    pod.object.is_terminating() && pod.value.node_name.is_empty() && !pod.value.phase.is_terminal()
+}
+
 /// Of pods that have ended, the oldest beyond `threshold`.
 pub fn surplus(mut ended: Vec<Pod>, threshold: usize) -> Vec<Pod> {
     ended.sort_by_key(|pod| pod.object.index.metadata.creation_timestamp);

@@ -99,22 +99,18 @@ impl QuotaController {
         parsed.collect()
     }
 
-    /// The objects of the namespace that its quotas count, as they are now.
-    async fn charges(&self, namespace: &str, wanted: BTreeSet<&str>) -> Result<Charges> {
+    /// The charges of a resource's objects in the namespace, as they are now.
+    async fn charges(&self, namespace: &str, name: &str) -> Result<Vec<Charge>> {
+        // Of a kind that is not served there are none.
+        let Some(resource) = self.feed.named(name) else { return Ok(Vec::new()) };
+        let objects = self.writer.list(&Target::all(&resource, namespace)).await?;
         let now = SystemTime::now();
-        let mut charges = Charges::new();
-        for name in wanted {
-            // Of a kind that is not served there are none.
-            let Some(resource) = self.feed.named(name) else { continue };
-            let objects = self.writer.list(&Target::all(&resource, namespace)).await?;
-            let mut found = Vec::with_capacity(objects.len());
-            for object in objects {
-                let value: Value = parse(&resource, &object)?;
-                found.push(Charge::of(&resource, &value, now));
-            }
-            charges.insert(name.to_owned(), found);
+        let mut found = Vec::with_capacity(objects.len());
+        for object in objects {
+            let value: Value = parse(&resource, &object)?;
+            found.push(Charge::of(&resource, &value, now));
         }
-        Ok(charges)
+        Ok(found)
     }
 }
 
@@ -167,7 +163,19 @@ impl Reconcile for QuotaController {
         // Before the objects: see above.
         let quotas = self.quotas(&key.name).await?;
         let wanted = plan::wanted(quotas.iter().map(|(_, quota)| quota));
-        let charges = self.charges(&key.name, wanted).await?;
+        let mut charges = Charges::new();
+        // A resource that cannot be listed must not keep the quota of the others in use.
+        let mut uncounted = BTreeSet::new();
+        let mut outcome = Ok(());
+        for name in wanted {
+            match self.charges(&key.name, name).await {
+                Ok(found) => drop(charges.insert(name.to_owned(), found)),
+                Err(failure) => {
+                    uncounted.insert(name);
+                    outcome = Err(failure);
+                }
+            }
+        }
         let now = SystemTime::now();
         let ends = charges.values().flatten().filter_map(|charge| charge.until);
         let mut recheck =
@@ -177,7 +185,8 @@ impl Reconcile for QuotaController {
         };
         let mut written = 0;
         for (object, quota) in &quotas {
-            let status = plan::status(quota, &charges);
+            let mut status = plan::status(quota, &charges);
+            plan::keep_uncounted(&mut status, quota, &uncounted);
             if status == quota.status {
                 continue;
             }
@@ -191,6 +200,6 @@ impl Reconcile for QuotaController {
             }
         }
         self.pace.wrote(key, charges.values().map(Vec::len).sum());
-        Ok(Activation::of(written).recheck(recheck))
+        outcome.map(|()| Activation::of(written).recheck(recheck))
     }
 }

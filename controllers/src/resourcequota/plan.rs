@@ -30,6 +30,20 @@ pub fn status(quota: &ResourceQuota, charges: &Charges) -> ResourceQuotaStatus {
     ResourceQuotaStatus { hard, used }
 }
 
+/// Keeps the earlier usage of the resources that could not be counted.
+pub fn keep_uncounted(
+    status: &mut ResourceQuotaStatus,
+    quota: &ResourceQuota,
+    uncounted: &BTreeSet<&str>,
+) {
+    for name in quota.spec.hard.keys().filter(|name| uncounted.contains(counted(name))) {
+        match quota.status.used.get(name) {
+            Some(earlier) => status.used.insert(name.clone(), earlier.clone()),
+            None => status.used.remove(name),
+        };
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::SystemTime;

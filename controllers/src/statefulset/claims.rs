@@ -6,6 +6,7 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::StatefulSet;
 
 use super::{pod, retention};
+use crate::write::push;
 
 /// The claims of one member, from the set's templates.
 pub fn of_member(set: &Entry<StatefulSet>, ordinal: i64) -> Vec<Value> {
@@ -25,13 +26,15 @@ fn of_template(set: &Entry<StatefulSet>, template: &Value, ordinal: i64) -> Valu
         "namespace": set.object.namespace(),
         "labels": labels,
     });
-    for key in ["annotations", "finalizers"] {
+    for key in ["annotations", "finalizers", "ownerReferences"] {
         if let Some(value) = given.get(key) {
             metadata[key] = value.clone();
         }
     }
-    if let Some(owner) = retention::first_owner(set) {
-        metadata["ownerReferences"] = json!([owner]);
+    let mut owners = given["ownerReferences"].as_array().into_iter().flatten();
+    let has_controller = owners.any(|owner| owner["controller"] == true);
+    if let Some(owner) = retention::first_owner(set).filter(|_| !has_controller) {
+        push(&mut metadata["ownerReferences"], json!(owner));
     }
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
@@ -80,5 +83,22 @@ mod tests {
         assert_eq!(of_member(&set, 2), [expected]);
         assert!(is_of_set(&set, "data-db-2"));
         assert!(!is_of_set(&set, "data-db-x") && !is_of_set(&set, "logs-db-2"));
+    }
+
+    #[test]
+    fn a_claim_keeps_the_owners_of_its_template() {
+        for (is_controller, expected) in [(false, &["app", "set"][..]), (true, &["app"])] {
+            let owner = json!({"uid": "app", "controller": is_controller});
+            let set: Entry<StatefulSet> = entry(json!({
+                "metadata": {"name": "db", "uid": "set"},
+                "spec": {
+                    "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"},
+                    "volumeClaimTemplates": [{"metadata": {"name": "data", "ownerReferences": [owner]}}],
+                },
+            }));
+            let claim = of_member(&set, 0).remove(0);
+            let owners = claim["metadata"]["ownerReferences"].as_array().expect("owners");
+            assert_eq!(Vec::from_iter(owners.iter().filter_map(|o| o["uid"].as_str())), expected);
+        }
     }
 }

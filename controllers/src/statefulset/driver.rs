@@ -69,22 +69,35 @@ impl StatefulSetController {
         actions: Vec<Action>,
     ) -> Result<()> {
         let owner = &*set.object;
+        let mut outcome = Ok(());
         for action in actions {
             match action {
                 Action::Adopt(key) => self.pods.adopt(owner, &key).await?,
                 Action::Release(key) => self.pods.release(owner, &key).await?,
                 Action::Label(key) => self.label(set, &key).await?,
                 Action::Create(members) => {
+                    let mut ready = Vec::new();
                     for member in &members {
-                        self.claim(set, member.ordinal).await?;
+                        match self.claim(set, member.ordinal).await {
+                            Ok(()) => ready.push(member),
+                            // An old claim that is being deleted delays only its own pod.
+                            Err(failure) if failure.is_race() => outcome = Err(failure),
+                            // The other claims would fail too, for example because of a quota.
+                            Err(failure) => {
+                                outcome = Err(failure);
+                                break;
+                            }
+                        }
                     }
-                    let pods = members.iter().map(|member| new_member(set, revisions, member));
-                    self.pods.create(owner, pods).await?;
+                    if !ready.is_empty() {
+                        let pods = ready.iter().map(|member| new_member(set, revisions, member));
+                        self.pods.create(owner, pods).await?;
+                    }
                 }
                 Action::Delete(keys) => self.pods.delete(owner, &keys).await?,
             }
         }
-        Ok(())
+        outcome
     }
 
     /// Makes the claims of a member that are missing: without them its pod has no volumes.
@@ -226,15 +239,18 @@ impl StatefulSetController {
             settled,
             now: SystemTime::now(),
         };
-        self.claim_for_waiting(set, &observed.candidates).await?;
-        self.own_claims(set, &observed.candidates).await?;
+        // A pod whose labels took it out of the set must not become the owner of its claim.
+        let mut selected = observed.candidates.clone();
+        selected.retain(|pod| selector.matches(pod.object.labels()));
+        let claimed = self.claim_for_waiting(set, &selected).await;
+        self.own_claims(set, &selected).await?;
         let Plan { actions, status, recheck, in_use } = plan::plan(observed);
         let activation = Activation::of(actions.len()).recheck(recheck);
         let outcome = self.execute(set, revisions, actions).await;
         let live: HashSet<&str> =
             in_use.iter().map(String::as_str).chain([names.current, names.update]).collect();
         self.write_status(set, status).await?;
-        outcome?;
+        outcome.and(claimed)?;
         let limit = set.value.spec.revision_history_limit;
         self.revisions.truncate(revisions, &live, limit).await?;
         Ok(activation.at_latest(self.pods.expectations.recheck(&set.object.key())))

@@ -133,10 +133,16 @@ impl<'a> Members<'a> {
             |pod: &&Pod| pod::revision(&pod.object) != revision && !pod.object.is_terminating();
         let candidates = self.replicas.range(from..).rev().map(|(_, pod)| *pod).filter(old);
         let (healthy, broken): (Vec<&Pod>, Vec<&Pod>) = candidates.partition(|p| self.serves(p));
-        let serving = self.replicas.values().filter(|pod| self.serves(pod)).count();
-        let wanted = usize::try_from(self.wanted.end - self.wanted.start).unwrap_or(usize::MAX);
+        // An update of one pod at a time does not wait for the pods below the partition.
+        let first = if max_unavailable == 1 { from } else { self.wanted.start };
+        let serving = self.replicas.range(first..).filter(|(_, pod)| self.serves(pod)).count();
+        let wanted = usize::try_from(self.wanted.end.saturating_sub(first)).unwrap_or(0);
         let budget = max_unavailable.saturating_sub(wanted.saturating_sub(serving));
-        let stalled = self.unavailable_of(revision);
+        let replaced = self
+            .replicas
+            .values()
+            .filter(|pod| pod.object.is_terminating() && pod::revision(&pod.object) != revision);
+        let stalled = self.unavailable_of(revision) + replaced.count();
         let broken = broken.into_iter().take(max_unavailable.saturating_sub(stalled));
         broken.chain(healthy.into_iter().take(budget)).take(MAX_BATCH).collect()
     }

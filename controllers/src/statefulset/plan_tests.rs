@@ -101,3 +101,20 @@ fn a_stalled_rollout_does_not_spread_to_a_pod_that_is_not_ready() {
     let first = Action::Delete(vec![ObjectKey::new("shop", "db-0")]);
     assert_eq!(with_last(ready(&set, 2, "new", 60)), [first]);
 }
+
+#[test]
+fn a_parallel_update_replaces_unready_pods_one_at_a_time() {
+    let set = set(json!({"replicas": 2, "podManagementPolicy": "Parallel"}));
+    let mut last = pending(&set, 1, "old");
+    last["metadata"]["deletionTimestamp"] = json!("2024-01-01T00:00:00Z");
+    assert_eq!(look(&set, vec![pod(pending(&set, 0, "old")), pod(last)]).actions, []);
+}
+
+#[test]
+fn a_parallel_update_does_not_wait_for_a_pod_below_the_partition() {
+    let strategy = json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 1}});
+    let set =
+        set(json!({"replicas": 2, "podManagementPolicy": "Parallel", "updateStrategy": strategy}));
+    let pods = vec![pod(pending(&set, 0, "old")), ready(&set, 1, "old", 60)];
+    assert_eq!(look(&set, pods).actions, [Action::Delete(vec![ObjectKey::new("shop", "db-1")])]);
+}
