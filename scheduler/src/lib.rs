@@ -17,6 +17,7 @@ pub mod queue;
 pub mod random;
 pub mod resources;
 pub mod scheduler;
+mod services;
 mod simulation;
 pub mod storage;
 pub mod terms;

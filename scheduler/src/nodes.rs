@@ -13,6 +13,7 @@ use skiff_proto::{Labels, Object};
 use crate::listening::{self, Server};
 use crate::pod::{HostPort, PodInfo, PodUid, Rules, Template};
 use crate::resources::Resources;
+use crate::services::Services;
 use crate::storage::Storage;
 use crate::terms::Namespaces;
 
@@ -34,6 +35,8 @@ pub struct NodeInfo {
     pub volume_space: VolumeSpace,
     /// Ports that the cluster itself has there.
     pub listening: Vec<HostPort>,
+    /// The sizes of its images in bytes, by each of their names.
+    pub images: BTreeMap<String, i64>,
 }
 
 impl NodeInfo {
@@ -45,7 +48,13 @@ impl NodeInfo {
     pub fn from_node(node: &Node, server: Option<&Server>) -> Self {
         let allocatable = &node.status.allocatable;
         let mut conditions = node.status.conditions.iter();
+        let images = node
+            .status
+            .images
+            .iter()
+            .flat_map(|image| image.names.iter().map(|name| (name.clone(), image.size_bytes)));
         Self {
+            images: images.collect(),
             name: node.metadata.name.as_str().into(),
             labels: node.metadata.labels.clone(),
             taints: node.spec.taints.clone(),
@@ -107,10 +116,19 @@ impl NodeState {
 }
 
 /// How many pods of one controller each node and each zone has.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Replicas {
     pub per_node: BTreeMap<NodeId, u32>,
     pub per_zone: BTreeMap<Arc<str>, u32>,
+}
+
+impl Replicas {
+    fn add(&mut self, node: &NodeState) {
+        increment(&mut self.per_node, node.id);
+        if let Some(zone) = &node.zone {
+            increment(&mut self.per_zone, zone.clone());
+        }
+    }
 }
 
 fn increment<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
@@ -146,6 +164,9 @@ pub struct Nodes {
     domains: Mutex<HashMap<String, Arc<Domains>>>,
     priorities: BTreeMap<i32, u32>,
     nominations: HashMap<PodUid, NodeId>,
+    /// How many nodes have an image of this name.
+    image_holders: BTreeMap<String, u32>,
+    pub services: Services,
     pub namespaces: Namespaces,
     pub storage: Storage,
 }
@@ -157,6 +178,12 @@ impl Nodes {
         let state = &mut self.slots[id];
         let known = std::mem::replace(&mut state.info, info);
         let was_present = std::mem::replace(&mut state.present, true);
+        if known.images != state.info.images {
+            known.images.keys().for_each(|image| decrement(&mut self.image_holders, image));
+            for image in state.info.images.keys() {
+                increment(&mut self.image_holders, image.clone());
+            }
+        }
         if known.labels != state.info.labels {
             self.domains = Mutex::default();
         }
@@ -176,6 +203,7 @@ impl Nodes {
         }
         let bare = NodeInfo { name: state.info.name.clone(), ..NodeInfo::default() };
         let known = std::mem::replace(&mut state.info, bare);
+        known.images.keys().for_each(|image| decrement(&mut self.image_holders, image));
         self.present -= 1;
         self.domains = Mutex::default();
         self.update_topology(id);
@@ -191,7 +219,7 @@ impl Nodes {
         }
         let new: Option<Arc<str>> = state.topology(ZONE).map(Arc::from);
         let old = std::mem::replace(&mut state.zone, new.clone());
-        for controller in state.pods.values().filter_map(|pod| pod.controller.as_ref()) {
+        for controller in state.pods.values().filter_map(|pod| pod.spread_controller()) {
             let Some(replicas) = self.by_controller.get_mut(controller) else { continue };
             if let Some(zone) = &old {
                 decrement(&mut replicas.per_zone, zone);
@@ -215,12 +243,8 @@ impl Nodes {
             let (_, uids) = group.or_insert_with(|| (pod.template.clone(), HashSet::new()));
             uids.insert(pod.uid.clone());
         }
-        if let Some(controller) = &pod.controller {
-            let replicas = self.by_controller.entry(controller.clone()).or_default();
-            increment(&mut replicas.per_node, id);
-            if let Some(zone) = &self.slots[id].zone {
-                increment(&mut replicas.per_zone, zone.clone());
-            }
+        if let Some(controller) = pod.spread_controller() {
+            self.by_controller.entry(controller.clone()).or_default().add(&self.slots[id]);
         }
         increment(&mut self.priorities, pod.priority);
     }
@@ -247,7 +271,7 @@ impl Nodes {
                 self.with_pod_rules.remove(&template);
             }
         }
-        if let Some(controller) = &pod.controller
+        if let Some(controller) = pod.spread_controller()
             && let Some(replicas) = self.by_controller.get_mut(controller)
         {
             decrement(&mut replicas.per_node, &id);
@@ -353,6 +377,26 @@ impl Nodes {
         let groups = self.by_namespace.get(name).into_iter().flatten();
         let selected = groups.filter(move |(labels, _)| selects(labels));
         selected.flat_map(|(_, uids)| uids).filter_map(|uid| self.home(uid))
+    }
+
+    pub fn holders_of(&self, image: &str) -> u32 {
+        self.image_holders.get(image).copied().unwrap_or(0)
+    }
+
+    /// Where the pods are that the Services of this pod select. `None` if it has no Service.
+    pub fn behind_services_of(&self, pod: &PodInfo) -> Option<Replicas> {
+        let selectors = self.services.selecting(&pod.key.namespace, &pod.labels);
+        if selectors.is_empty() {
+            return None;
+        }
+        let selects = |labels: &Labels| selectors.iter().all(|selector| selector.matches(labels));
+        let mut replicas = Replicas::default();
+        for (node, other) in self.in_namespace(&pod.key.namespace, selects) {
+            if !other.terminating {
+                replicas.add(node);
+            }
+        }
+        Some(replicas)
     }
 
     pub fn namespaces_with_pods(&self) -> impl Iterator<Item = &str> {

@@ -60,6 +60,9 @@ pub struct Template {
     pub requests: Resources,
     pub requests_for_scoring: Resources,
     pub host_ports: Vec<HostPort>,
+    /// Of its containers and `image` volumes, each with a tag or a digest.
+    pub images: Vec<String>,
+    pub iscsi_targets: Vec<IscsiTarget>,
     /// It listens by itself, and no rule leads a port to it.
     pub host_network: bool,
     /// False for all `hostNetwork` pods, which may be needed to repair cluster DNS.
@@ -97,6 +100,20 @@ pub struct PodClaim {
     pub is_ephemeral: bool,
 }
 
+/// The target of an `iscsi` volume in the pod's spec.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IscsiTarget {
+    pub iqn: String,
+    pub read_only: bool,
+}
+
+impl IscsiTarget {
+    /// The pods of a node can share a target only if all of them only read it.
+    pub fn conflicts(&self, other: &Self) -> bool {
+        self.iqn == other.iqn && !(self.read_only && other.read_only)
+    }
+}
+
 /// A port of the node that a container takes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
@@ -132,6 +149,8 @@ impl PodInfo {
             requests: pod_requests(&held),
             requests_for_scoring: pod_requests_for_scoring(&held),
             host_ports: host_ports(spec),
+            images: images(spec),
+            iscsi_targets: iscsi_targets(spec),
             host_network: spec.host_network,
             needs_dns: !spec.host_network && skiff_proto::resolv_conf::uses_cluster_dns(spec),
             rules: Rules::compile(spec, &meta.namespace, &meta.labels),
@@ -172,6 +191,11 @@ impl PodInfo {
         }
     }
 
+    /// The controller among whose replicas it counts for default spreading.
+    pub fn spread_controller(&self) -> Option<&Arc<str>> {
+        self.controller.as_ref().filter(|_| !self.terminating)
+    }
+
     /// Whether it takes part in required or preferred rules between pods.
     pub fn has_pod_rules(&self) -> bool {
         let rules = &self.rules;
@@ -209,6 +233,21 @@ fn claims(pod: &Pod) -> Vec<PodClaim> {
     claims.sort();
     claims.dedup();
     claims
+}
+
+fn images(spec: &PodSpec) -> Vec<String> {
+    let containers = spec.containers.iter().chain(&spec.init_containers).map(|c| &c.image);
+    let volumes = spec.volumes.iter().filter_map(|volume| Some(&volume.image.as_ref()?.reference));
+    let with_tag = |image: &String| {
+        let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains(':'));
+        if has_tag { image.clone() } else { format!("{image}:latest") }
+    };
+    containers.chain(volumes).map(with_tag).collect()
+}
+
+fn iscsi_targets(spec: &PodSpec) -> Vec<IscsiTarget> {
+    let volumes = spec.volumes.iter().filter_map(|volume| volume.iscsi.as_ref());
+    volumes.map(|one| IscsiTarget { iqn: one.iqn.clone(), read_only: one.read_only }).collect()
 }
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {

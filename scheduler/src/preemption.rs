@@ -96,14 +96,12 @@ fn eligible(nodes: &Nodes, pod: &PodInfo, resolvable: &[NodeId]) -> Result<(), N
 
 /// Upstream's order: the fewest violations of budgets, then the mildest highest victim, then the
 /// smallest sum of priorities, then the fewest victims, then those that began last.
-fn cost(
-    candidate: &Preemption,
-) -> (usize, i32, i64, usize, Reverse<Option<skiff_proto::Timestamp>>) {
+fn cost(candidate: &Preemption) -> (usize, i32, i64, usize, Reverse<Option<StartOrder>>) {
     let victims = &candidate.victims;
     let highest = victims.iter().map(|v| v.priority).max().unwrap_or(i32::MIN);
     // Moved up so that a few very low priorities do not outweigh their number.
     let sum = victims.iter().map(|v| i64::from(v.priority) + i64::from(i32::MAX) + 1).sum();
-    let began = victims.iter().filter(|v| v.priority == highest).filter_map(|v| v.started);
+    let began = victims.iter().filter(|v| v.priority == highest).map(|v| start_order(v));
     (candidate.violations, highest, sum, victims.len(), Reverse(began.min()))
 }
 
@@ -154,7 +152,14 @@ fn victims_on(
 }
 
 fn more_important_first(a: &Arc<PodInfo>, b: &Arc<PodInfo>) -> Ordering {
-    b.priority.cmp(&a.priority).then(a.started.cmp(&b.started)).then(a.uid.cmp(&b.uid))
+    b.priority.cmp(&a.priority).then(start_order(a).cmp(&start_order(b))).then(a.uid.cmp(&b.uid))
+}
+
+type StartOrder = (bool, Option<skiff_proto::Timestamp>);
+
+/// A pod that has not started is the newest.
+fn start_order(pod: &PodInfo) -> StartOrder {
+    (pod.started.is_none(), pod.started)
 }
 
 /// Pods taken off a node in thought. They come back in the end, even if the thought panics.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_kit::panics::{self, Panicked};
-use skiff_proto::{Labels, ObjectKey};
+use skiff_proto::{Labels, ObjectKey, Selector};
 
 use crate::budgets::{Budget, Budgets};
 use crate::framework::{Attempt, ClusterEvent, Framework, NO_NODES, Rejected};
@@ -55,6 +55,15 @@ struct Assumed {
     /// When the binding is repeated. `None` while a request is in progress.
     expires: Option<Moment>,
     repeats: u32,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// No Binding has been sent yet, so a preemption can free the node without deleting the pod.
+    AwaitsVolumes,
+    Preempted,
+    Binding,
 }
 
 pub struct Scheduler {
@@ -117,6 +126,11 @@ impl Scheduler {
         };
     }
 
+    /// The selector of a Service, or `None` once it is gone.
+    pub fn set_service(&mut self, key: &ObjectKey, selector: Option<Arc<Selector>>) {
+        self.nodes.services.set(key, selector);
+    }
+
     /// A disruption budget, or `None` once it is gone. Budgets only choose among victims, so a
     /// change wakes no pod.
     pub fn set_budget(&mut self, key: &ObjectKey, budget: Option<Arc<Budget>>) {
@@ -132,6 +146,37 @@ impl Scheduler {
     /// Whether the pod has room on a node and waits for its binding.
     pub fn is_assumed(&self, uid: &PodUid) -> bool {
         self.assumed.contains_key(uid)
+    }
+
+    /// True if the pod has lost its node to a more important one while it waited for its volumes.
+    pub fn is_preempted(&self, uid: &PodUid) -> bool {
+        self.assumed.get(uid).is_some_and(|assumed| assumed.stage == Stage::Preempted)
+    }
+
+    /// Ends the wait for volumes. Returns false if the pod was preempted, and must not be bound.
+    pub fn start_binding(&mut self, uid: &PodUid) -> bool {
+        if self.is_preempted(uid) {
+            return false;
+        }
+        if let Some(assumed) = self.assumed.get_mut(uid) {
+            assumed.stage = Stage::Binding;
+        }
+        true
+    }
+
+    /// Returns true if the victim gives up its node by itself, and need not be deleted.
+    fn cancel_binding(&mut self, victim: &PodUid) -> bool {
+        let assumed = self.assumed.get_mut(victim);
+        let Some(assumed) = assumed.filter(|assumed| assumed.stage != Stage::Binding) else {
+            return false;
+        };
+        assumed.stage = Stage::Preempted;
+        true
+    }
+
+    /// A victim could not be deleted, so no event will wake the pod.
+    pub fn preemption_failed(&mut self, uid: &PodUid, now: Moment) {
+        self.queue.wake(now, |pod, _| pod.uid == *uid);
     }
 
     /// True if an earlier request may have bound the pod.
@@ -266,7 +311,8 @@ impl Scheduler {
         let node = self.nodes.at(node).map(|n| n.info.name.clone()).unwrap_or_default();
         self.end_nomination(&pod.uid, Some(&node), now);
         self.nodes.place(&pod, &node);
-        let assumed = Assumed { pod: pod.clone(), expires: None, repeats: 0 };
+        let stage = if pod.claims.is_empty() { Stage::Binding } else { Stage::AwaitsVolumes };
+        let assumed = Assumed { pod: pod.clone(), expires: None, repeats: 0, stage };
         self.assumed.insert(pod.uid.clone(), assumed);
         self.wake(&ClusterEvent::PodPlaced(&pod), now);
         Decision::Bind { pod, node }
@@ -281,7 +327,8 @@ impl Scheduler {
         } else {
             let (nodes, budgets) = (&mut self.nodes, &self.budgets);
             match preemption::preempt(&self.framework, nodes, budgets, &pod, &rejected.resolvable) {
-                Ok(made) => {
+                Ok(mut made) => {
+                    made.victims.retain(|victim| !self.cancel_binding(&victim.uid));
                     nominated_node = made.node.to_string();
                     preemption = Some(made);
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use skiff_proto::csi::{CONTROLLED_DRIVERS, migration};
 use skiff_proto::model::{
     CsiDriver, CsiNode, CsiStorageCapacity, PersistentVolume, PersistentVolumeClaim, StorageClass,
+    VolumeAttachment,
 };
 use skiff_proto::storage::{
     Reach, class_of, is_bound, is_for_one_pod, requested, waits_for_consumer,
@@ -21,6 +22,8 @@ pub struct Storage {
     classes: HashMap<String, Arc<StorageClass>>,
     /// How many volumes of a driver a node can have, by node and driver.
     limits: HashMap<String, HashMap<String, usize>>,
+    /// By node, the names of its VolumeAttachments and of their volumes.
+    attached: HashMap<String, HashMap<String, String>>,
     /// Drivers that tell how much room they have.
     telling: HashSet<String>,
     /// By node, the drivers that the cluster asks for volumes itself. These tell when they are asked.
@@ -169,6 +172,23 @@ impl Storage {
             true => drop(self.controlled.remove(&key.name)),
             false => drop(self.controlled.insert(key.name.clone(), controlled)),
         }
+    }
+
+    pub fn set_attachment(&mut self, key: &ObjectKey, new: Option<Arc<VolumeAttachment>>) {
+        self.attached.retain(|_, attachments| {
+            attachments.remove(&key.name);
+            !attachments.is_empty()
+        });
+        if let Some(VolumeAttachment { spec, .. }) = new.as_deref() {
+            let attachments = self.attached.entry(spec.node_name.clone()).or_default();
+            attachments.insert(key.name.clone(), spec.source.persistent_volume_name.clone());
+        }
+    }
+
+    /// The volumes that have a VolumeAttachment for the node.
+    pub fn attached_to(&self, node: &str) -> impl Iterator<Item = &Volume> + use<'_> {
+        let names = self.attached.get(node).into_iter().flat_map(HashMap::values);
+        names.filter_map(|name| self.volume(name))
     }
 
     pub fn set_csi_driver(&mut self, key: &ObjectKey, new: Option<Arc<CsiDriver>>) {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::Status;
-use skiff_proto::resource::{EVENTS, NODES, PODS};
+use skiff_proto::resource::{
+    EVENTS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES,
+};
 use skiff_scheduler::{Config, SchedulerError, run};
 use tokio_util::sync::CancellationToken;
 
@@ -197,5 +199,62 @@ async fn a_claim_that_is_replaced_before_its_selection_shows_gets_a_node_too() {
     api.put(&CLAIMS, claim);
     api.hold(None);
     running.until("the second claim has a node", has_node).await;
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_pod_that_waits_for_its_volume_gives_up_its_node_without_being_deleted() {
+    let api = FakeApi::new();
+    api.put(&NODES, node_json("n", "1"));
+    let class = json!({"metadata": {"name": "slow"}, "provisioner": "a.test/slow",
+                       "volumeBindingMode": "WaitForFirstConsumer"});
+    api.put(&STORAGE_CLASSES, class);
+    let claim = json!({"metadata": {"name": "data", "namespace": "default"},
+                       "spec": {"storageClassName": "slow"}});
+    api.put(&PERSISTENT_VOLUME_CLAIMS, claim);
+    let mut low = pod_json("low", "1", 0);
+    low["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    api.put(&PODS, low);
+    let running = start(api).await;
+    let has_node = |api: &FakeApi| {
+        api.all(&PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"].is_object()
+    };
+    running.until("the claim has a node", has_node).await;
+    running.api.put(&PODS, pod_json("high", "1", 10));
+    running.until("bound", |api| on(api, "high") == "n").await;
+    assert_eq!(pod(&running.api, "low")["status"]["conditions"][0]["status"], "False");
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_failed_deletion_of_a_victim_is_retried_soon() {
+    let api = FakeApi::new();
+    api.put(&NODES, node_json("n", "1"));
+    api.put(&PODS, pod_json("low", "1", 0));
+    let running = start(api).await;
+    running.until("bound", |api| on(api, "low") == "n").await;
+    running.api.fail("delete", &PODS, 1, Status::internal("a webhook timed out"));
+    running.api.put(&PODS, pod_json("high", "1", 10));
+    running.until("bound", |api| on(api, "high") == "n").await;
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_pod_is_bound_although_its_bound_claim_gets_no_phase() {
+    let api = FakeApi::new();
+    api.put(&NODES, node_json("n", "1"));
+    api.put(&PERSISTENT_VOLUMES, json!({"metadata": {"name": "disk"}, "spec": {}}));
+    let annotations = json!({skiff_proto::storage::BIND_COMPLETED: "yes"});
+    let metadata = json!({"name": "data", "namespace": "default", "annotations": annotations});
+    api.put(
+        &PERSISTENT_VOLUME_CLAIMS,
+        json!({"metadata": metadata, "spec": {"volumeName": "disk"}}),
+    );
+    let mut user = pod_json("user", "1", 0);
+    user["spec"]["volumes"] =
+        json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    api.put(&PODS, user);
+    let running = start(api).await;
+    running.until("bound", |api| on(api, "user") == "n").await;
     running.stop().await;
 }

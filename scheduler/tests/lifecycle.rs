@@ -412,3 +412,69 @@ fn only_pods_that_need_cluster_dns_wait_for_it() {
     s.set_node(node("n", json!({})), at(1));
     assert_eq!(next(&mut s, at(20)), "n");
 }
+
+#[test]
+fn a_nominated_pod_counts_for_topology_spread() {
+    let labels = json!({"metadata": {"labels": {"app": "web"}}});
+    let mut s = during_a_preemption(labels.clone());
+    s.remove_pod(&"low".into(), at(0));
+    s.set_node(node("full", json!({"status": {"allocatable": {"pods": "0"}}})), at(0));
+    let spread = json!({"spec": {"topologySpreadConstraints": [{
+        "maxSkew": 1, "labelSelector": {"matchLabels": {"app": "web"}},
+        "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}]}});
+    let message = place(&mut s, pod("other", both(labels, spread)));
+    assert!(message.contains("topology spread constraints"), "{message}");
+}
+
+#[test]
+fn a_pod_that_has_not_started_is_preempted_before_a_running_one() {
+    let mut s = scheduler([node("n", json!({}))]);
+    let started = json!({"status": {"startTime": "2024-01-01T00:00:00Z"}});
+    s.set_pod(assigned(&pod("running", both(priority(0, "2"), started)), "n"), at(0));
+    s.set_pod(assigned(&pod("pending", priority(0, "2")), "n"), at(0));
+    assert_eq!(place(&mut s, pod("high", priority(10, "2"))), "preempt pending on n");
+}
+
+#[test]
+fn a_small_pod_prefers_an_emptier_node_to_a_balanced_one() {
+    let requests = |cpu: &str, memory: &str| json!({"spec": {"containers": [{"resources": {"requests": {"cpu": cpu, "memory": memory}}}]}});
+    let mut s = scheduler([node("emptier", json!({})), node("balanced", json!({}))]);
+    s.set_pod(assigned(&pod("a", requests("2", "0")), "emptier"), at(0));
+    s.set_pod(assigned(&pod("b", requests("1600m", "3277Mi")), "balanced"), at(0));
+    assert_eq!(place(&mut s, pod("small", requests("40m", "82Mi"))), "emptier");
+}
+
+#[test]
+fn terminating_replicas_do_not_count_for_default_spreading() {
+    let owned = json!({"metadata": {"ownerReferences": [{"uid": "set", "controller": true}]}});
+    let deleted = json!({"metadata": {"deletionTimestamp": "2024-01-01T00:00:00Z"}});
+    let mut s = scheduler([node("a", json!({})), node("b", json!({}))]);
+    for name in ["old-1", "old-2"] {
+        s.set_pod(assigned(&pod(name, both(owned.clone(), deleted.clone())), "a"), at(0));
+    }
+    s.set_pod(assigned(&pod("running", owned.clone()), "b"), at(0));
+    assert_eq!(place(&mut s, pod("new", owned)), "a");
+}
+
+#[test]
+fn a_pod_prefers_the_node_that_has_its_image() {
+    let has = json!({"status": {"images": [{"names": ["a.test:5000/big:latest"], "sizeBytes": 1_500_000_000}]}});
+    let mut s = scheduler([node("a", json!({})), node("b", has), node("c", json!({}))]);
+    for name in ["first", "second", "third"] {
+        let spec = json!({"spec": {"containers": [{"name": "c", "image": "a.test:5000/big"}]}});
+        assert_eq!(place(&mut s, pod(name, spec)), "b");
+    }
+    s.remove_node("b", at(0));
+    assert_eq!(s.nodes().holders_of("a.test:5000/big:latest"), 0);
+}
+
+#[test]
+fn pods_without_a_controller_are_spread_by_their_service() {
+    let web = json!({"metadata": {"labels": {"app": "web"}}});
+    let mut s = scheduler([node("empty", json!({})), node("busy", json!({}))]);
+    s.set_pod(assigned(&pod("other", cpu("1")), "busy"), at(0));
+    assert_eq!(place(&mut s, pod("first", web.clone())), "empty");
+    let selector = skiff_proto::Selector::parse("app=web").expect("a selector");
+    s.set_service(&skiff_proto::ObjectKey::new("default", "web"), Some(selector.into()));
+    assert_eq!(place(&mut s, pod("second", web)), "busy");
+}

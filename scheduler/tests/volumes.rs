@@ -193,6 +193,7 @@ fn a_claim_for_one_pod_waits_for_the_pod_before() {
     scheduler.set_pod(Arc::new(ended), at(20));
     let second = next(&mut scheduler, at(40));
     assert!(second == "n1" || second == "n2", "{second}");
+    scheduler.set_pod(assigned(&pod("b", uses(0)), &second), at(40));
     let said = place(&mut scheduler, pod("c", uses(10)));
     assert_eq!(said, format!("preempt b on {second}"));
 }
@@ -414,4 +415,46 @@ fn a_volume_keeps_its_pod_in_its_zone() {
         said.starts_with("0/2 nodes are available: 2 node(s) had no available volume zone."),
         "{said}"
     );
+}
+
+#[test]
+fn an_attached_volume_without_a_pod_counts_toward_the_limit() {
+    let mut scheduler = scheduler([node("n1", json!({}))]);
+    let attachment = ObjectKey::new("", "attachment");
+    scheduler.change_storage(
+        |storage| {
+            let drivers = json!([{"name": "d", "nodeID": "1", "allocatable": {"count": 1}}]);
+            storage.set_csi_node(&ObjectKey::new("", "n1"), parse!(json!({"spec": {"drivers": drivers}})));
+            for name in ["old", "new"] {
+                let claim = json!({
+                    "metadata": {"name": name, "namespace": "default", "annotations": {BIND_COMPLETED: "yes"}},
+                    "spec": {"volumeName": name}});
+                storage.set_claim(&ObjectKey::new("default", name), parse!(claim));
+                let volume = json!({"spec": {"csi": {"driver": "d", "volumeHandle": name}}});
+                storage.set_volume(&ObjectKey::new("", name), parse!(volume));
+            }
+            let spec = json!({"nodeName": "n1", "source": {"persistentVolumeName": "old"}});
+            storage.set_attachment(&attachment, parse!(json!({"spec": spec})));
+        },
+        at(0),
+    );
+    let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "new"}});
+    let message = place(&mut scheduler, pod("p", json!({"spec": {"volumes": [volume]}})));
+    assert!(message.contains("exceed max volume count"), "{message}");
+    scheduler.change_storage(|storage| storage.set_attachment(&attachment, None), at(20));
+    assert_eq!(next(&mut scheduler, at(20)), "n1");
+}
+
+#[test]
+fn pods_of_a_node_share_an_iscsi_target_only_for_reading() {
+    let mut scheduler = scheduler([node("n1", json!({}))]);
+    let uses = |iqn: &str, read_only: bool| json!({"spec": {"volumes": [{"name": "v", "iscsi": {"iqn": iqn, "readOnly": read_only}}]}});
+    assert_eq!(place(&mut scheduler, pod("reader", uses("disk", true))), "n1");
+    assert_eq!(place(&mut scheduler, pod("second-reader", uses("disk", true))), "n1");
+    assert_eq!(place(&mut scheduler, pod("other", uses("other", false))), "n1");
+    let message = place(&mut scheduler, pod("writer", uses("disk", false)));
+    assert!(message.contains("had no available disk"), "{message}");
+    scheduler.remove_pod(&"reader".into(), at(20));
+    scheduler.remove_pod(&"second-reader".into(), at(20));
+    assert_eq!(next(&mut scheduler, at(20)), "n1");
 }

@@ -29,12 +29,18 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
                 shared.metrics.errors.increment();
                 // A pod deleted or bound meanwhile shows in the watch; it is not tried again.
                 tracing::warn!(pod = %pod.key, %node, "binding failed: {status}");
+                // Written while the pod is still assumed, so that it cannot follow a later binding.
+                let is_reported =
+                    !may_be_bound && !status.is_not_found() && shared.lock().is_assumed(&pod.uid);
+                let message = format!("binding rejected: {status}");
+                if is_reported {
+                    tell_why(api, recorder, &pod, "SchedulerError", &message, "").await;
+                }
                 shared.change(|scheduler, now| match may_be_bound {
                     true => scheduler.bind_unknown(&pod.uid, now),
                     false => scheduler.bind_failed(&pod.uid, now),
                 });
-                if !status.is_not_found() && !status.is_conflict() {
-                    let message = format!("binding rejected: {status}");
+                if may_be_bound && !status.is_conflict() {
                     recorder.warning(&pod.reference(), "FailedScheduling", message);
                 }
             }
@@ -44,7 +50,11 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
             tell_why(api, recorder, &pod, "Unschedulable", &message, &nominated_node).await;
             if let Some(preemption) = preemption {
                 shared.metrics.victims.observe(preemption.victims.len() as f64);
-                evict(api, recorder, &pod, &preemption).await;
+                // Wakes the victims that wait for their volumes.
+                shared.storage.send_replace(());
+                if !evict(api, recorder, &pod, &preemption).await {
+                    shared.change(|scheduler, now| scheduler.preemption_failed(&pod.uid, now));
+                }
                 for displaced in &preemption.displaced {
                     clear_nomination(api, displaced).await;
                 }
@@ -183,8 +193,10 @@ async fn mark(api: &dyn Api, pod: &PodInfo, victim: &PodInfo) {
     }
 }
 
-/// Removes the pods that make room; their end wakes the pod that waits for it.
-async fn evict(api: &dyn Api, recorder: &Recorder, pod: &PodInfo, preemption: &Preemption) {
+/// Removes the pods that make room; their end wakes the pod that waits for it. Returns false if a
+/// deletion failed.
+async fn evict(api: &dyn Api, recorder: &Recorder, pod: &PodInfo, preemption: &Preemption) -> bool {
+    let mut all_deleted = true;
     for victim in &preemption.victims {
         // One that is ending already needs no second delete.
         if victim.terminating {
@@ -202,9 +214,11 @@ async fn evict(api: &dyn Api, recorder: &Recorder, pod: &PodInfo, preemption: &P
             Err(status) if status.is_not_found() => {}
             Err(status) => {
                 tracing::warn!(victim = %victim.key, pod = %pod.key, "preemption failed: {status}");
+                all_deleted = false;
             }
         }
     }
+    all_deleted
 }
 
 #[cfg(test)]

@@ -20,9 +20,9 @@ use skiff_client::{Api, Cache};
 use skiff_kit::panics;
 use skiff_proto::model::{
     CsiDriver, CsiNode, CsiStorageCapacity, PersistentVolume, PersistentVolumeClaim,
-    PodDisruptionBudget, StorageClass,
+    PodDisruptionBudget, Service, StorageClass,
 };
-use skiff_proto::{Labels, Model, Object, ObjectKey, Resource, resource};
+use skiff_proto::{Labels, Model, Object, ObjectKey, Resource, Selector, resource};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -106,11 +106,19 @@ pub fn run(
         let (nodes, pods, namespaces) = follow(&api, &shared, config.server, &shutdown);
         let (claims, volumes, classes) = follow_storage(&api, &shared, &shutdown);
         let (csi_nodes, drivers, capacities) = follow_drivers(&api, &shared, &shutdown);
+        let to = (&api, &shared, &shutdown);
+        let attachments = follow_one(to, &resource::VOLUME_ATTACHMENTS, Storage::set_attachment);
         let budgets = follow_budgets(&api, &shared, &shutdown);
+        let services = follow_services(&api, &shared, &shutdown);
         let synced = async {
             tokio::join!(nodes.synced(), pods.synced(), namespaces.synced(), budgets.synced());
-            tokio::join!(claims.synced(), volumes.synced(), classes.synced());
-            tokio::join!(csi_nodes.synced(), drivers.synced(), capacities.synced());
+            tokio::join!(claims.synced(), volumes.synced(), classes.synced(), attachments.synced());
+            tokio::join!(
+                csi_nodes.synced(),
+                drivers.synced(),
+                capacities.synced(),
+                services.synced()
+            );
         };
         if shutdown.run_until_cancelled(synced).await.is_none() {
             return Ok(());
@@ -192,6 +200,22 @@ fn follow_budgets(
         to.lock().set_budget(change.key, change.new.map(|entry| entry.value.clone()));
     });
     budgets.start(shutdown)
+}
+
+fn follow_services(
+    api: &Arc<dyn Api>,
+    shared: &Arc<Shared>,
+    shutdown: &CancellationToken,
+) -> Arc<Cache<Selector>> {
+    let to = shared.clone();
+    let read = |service: &Arc<Object>| {
+        service.parse::<Service>().map(|service| Selector::from_labels(&service.spec.selector))
+    };
+    let services = Cache::projected(api.clone(), &resource::SERVICES, read).without_objects();
+    let services = services.on_change(move |change| {
+        to.lock().set_service(change.key, change.new.map(|entry| entry.value.clone()));
+    });
+    services.start(shutdown)
 }
 
 /// Hands each change of one kind to the scheduler's picture of the storage.

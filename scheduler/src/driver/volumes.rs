@@ -13,6 +13,7 @@ use skiff_proto::storage::{
     BOUND_BY_CONTROLLER, SELECTED_NODE, is_bound, is_kept_for, selected_node,
 };
 use skiff_proto::{Status, resource};
+use tokio::time::Instant;
 
 use super::Shared;
 use crate::pod::PodInfo;
@@ -20,6 +21,9 @@ use crate::storage::claim_key;
 
 /// Upstream's, for provisioners that are slow.
 const BIND_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long a bound claim may take to get its phase, without which the kubelet would fail once.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns when all claims of the pod are bound. After a failure the pod looks for a node anew.
 pub async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
@@ -34,11 +38,21 @@ async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Res
     let mut changes = shared.storage.subscribe();
     let mut versions = HashMap::new();
     let mut reserved = HashSet::new();
+    let mut phase_deadline: Option<Instant> = None;
     loop {
         changes.borrow_and_update();
+        if shared.lock().is_preempted(&pod.uid) {
+            return Err(preempted(pod));
+        }
         let open = open(shared, pod)?;
-        if open.is_empty() {
-            return check_reach(shared, pod, node);
+        let deadline = open
+            .iter()
+            .all(|claim| is_bound(claim))
+            .then(|| *phase_deadline.get_or_insert_with(|| Instant::now() + PHASE_TIMEOUT));
+        if open.is_empty() || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            check_reach(shared, pod, node)?;
+            let may_bind = shared.lock().start_binding(&pod.uid);
+            return if may_bind { Ok(()) } else { Err(preempted(pod)) };
         }
         for claim in open {
             if let Some(volume) = chosen_volume(shared, &claim)? {
@@ -65,8 +79,16 @@ async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Res
             }
         }
         // The sender lives as long as `shared`.
-        let _ = changes.changed().await;
+        match deadline {
+            Some(deadline) => drop(tokio::time::timeout_at(deadline, changes.changed()).await),
+            None => drop(changes.changed().await),
+        }
     }
+}
+
+fn preempted(pod: &PodInfo) -> Status {
+    let why = "a pod with a higher priority took the node before the volumes were bound";
+    Status::conflict(&resource::PODS, &pod.key.name, why)
 }
 
 fn lost(claim: &str) -> Status {

@@ -1,6 +1,7 @@
 //! The plugins, one file each, with upstream's names, reasons and weights.
 
 mod cluster_dns;
+mod image_locality;
 mod inter_pod_affinity;
 mod node_affinity;
 mod node_name;
@@ -15,6 +16,7 @@ mod volume_restrictions;
 mod volume_zone;
 
 pub use cluster_dns::ClusterDns;
+pub use image_locality::ImageLocality;
 pub use inter_pod_affinity::InterPodAffinity;
 pub use node_affinity::NodeAffinity;
 pub use node_name::NodeName;
@@ -56,6 +58,7 @@ pub fn default_profile() -> Framework {
             (Box::new(InterPodAffinity), 2),
             (Box::new(NodeResourcesFit), 1),
             (Box::new(BalancedAllocation), 1),
+            (Box::new(ImageLocality), 1),
         ],
     }
 }

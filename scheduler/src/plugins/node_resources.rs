@@ -135,14 +135,21 @@ impl Score for BalancedAllocation {
             return None;
         }
         let score = |node: &NodeState| {
-            let usage = usage(node, &node.requested, &pod.requests);
-            if usage.iter().any(|(_, has)| *has <= 0) {
-                return Some(MAX_SCORE);
-            }
-            let [cpu, memory] = usage.map(|(used, has)| (used as f64 / has as f64).min(1.0));
-            // The standard deviation of two fractions is half their distance.
-            Some(((1.0 - (cpu - memory).abs() / 2.0) * MAX_SCORE as f64) as i64)
+            let gain = balance(node, &pod.requests) - balance(node, &Resources::default());
+            // A balance is at least half the maximum, so the score stays in the upper half.
+            Some((MAX_SCORE * 3 / 2 + gain) / 2)
         };
         Some(NodeScore { score: Box::new(score), normalize: Normalize::AsIs })
     }
+}
+
+/// How evenly the node's CPU and memory would be requested with these further requests.
+fn balance(node: &NodeState, further: &Resources) -> i64 {
+    let usage = usage(node, &node.requested, further);
+    if usage.iter().any(|(_, has)| *has <= 0) {
+        return MAX_SCORE;
+    }
+    let [cpu, memory] = usage.map(|(used, has)| (used as f64 / has as f64).min(1.0));
+    // The standard deviation of two fractions is half their distance.
+    ((1.0 - (cpu - memory).abs() / 2.0) * MAX_SCORE as f64) as i64
 }

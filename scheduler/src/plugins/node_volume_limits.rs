@@ -51,11 +51,20 @@ impl Filter for NodeVolumeLimits {
             if wanted.keys().all(|driver| limits(driver).is_none()) {
                 return Verdict::Fits;
             }
-            let mut all = wanted.clone();
-            node.pods.values().for_each(|other| add(&mut all, storage, other));
-            let fits =
-                |driver: &String| limits(driver).is_none_or(|limit| all[driver].len() <= limit);
-            match wanted.keys().all(fits) {
+            let mut used = ByDriver::new();
+            node.pods.values().for_each(|other| add(&mut used, storage, other));
+            // The volume of a deleted pod counts until it is detached.
+            let attached = storage.attached_to(&node.info.name);
+            for (driver, volume) in attached.filter_map(|volume| volume.driven.clone()) {
+                used.entry(driver).or_default().insert(volume);
+            }
+            let fits = |(driver, volumes): (&String, &BTreeSet<String>)| {
+                let none = BTreeSet::new();
+                let used = used.get(driver).unwrap_or(&none);
+                let new = volumes.difference(used).count();
+                new == 0 || limits(driver).is_none_or(|limit| used.len() + new <= limit)
+            };
+            match wanted.iter().all(fits) {
                 true => Verdict::Fits,
                 false => Verdict::unschedulable(EXCEEDED),
             }

@@ -1,7 +1,8 @@
 //! PodTopologySpread: pods that a selector names are kept even over the domains of a
 //! topology (zones, hosts). Hard constraints filter, soft ones score; a pod without any is
-//! spread by default beside the other pods of its controller.
+//! spread by default beside the other pods of its controller, or else of its Services.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 
 use crate::framework::{ClusterEvent, Filter, NodeFilter, NodeScore, Normalize, Score, Verdict};
@@ -50,14 +51,20 @@ struct Domains<'a> {
 }
 
 impl<'a> Domains<'a> {
-    fn new(constraint: &'a Spread, pod: &PodInfo, nodes: &'a Nodes) -> Self {
+    /// `nominated` is a node and a number of further pods to count there.
+    fn new(
+        constraint: &'a Spread,
+        pod: &PodInfo,
+        nodes: &'a Nodes,
+        nominated: Option<(NodeId, i64)>,
+    ) -> Self {
         let hard = || pod.rules.spread.iter().filter(|c| c.hard);
         let eligible = |id: NodeId| {
             nodes.at(id).filter(|n| has_all(&n.info, hard()) && included(constraint, &n.info, pod))
         };
         // Only the domains that have pods.
         let mut domains: HashMap<&str, i64> = HashMap::new();
-        for (id, count) in counts(constraint, pod, nodes) {
+        for (id, count) in counts(constraint, pod, nodes).into_iter().chain(nominated) {
             if let Some(domain) = eligible(id).and_then(|n| n.topology(&constraint.topology_key)) {
                 *domains.entry(domain).or_default() += count;
             }
@@ -82,17 +89,30 @@ impl<'a> Domains<'a> {
         }
         Verdict::Fits
     }
+
+    /// The pod must fit whether or not the pods that are nominated to the node arrive.
+    fn judge_with_nominated(&self, node: &NodeState, pod: &PodInfo, nodes: &'a Nodes) -> Verdict {
+        let verdict = self.judge(node);
+        let counted = node.nominated_before(pod).filter(|other| {
+            other.key.namespace == pod.key.namespace && self.constraint.counts(&other.labels)
+        });
+        let nominated = counted.count() as i64;
+        if nominated == 0 || verdict != Verdict::Fits {
+            return verdict;
+        }
+        Self::new(self.constraint, pod, nodes, Some((node.id, nominated))).judge(node)
+    }
 }
 
 impl Filter for PodTopologySpread {
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let hard = pod.rules.spread.iter().filter(|c| c.hard);
-        let domains: Vec<Domains<'a>> = hard.map(|c| Domains::new(c, pod, nodes)).collect();
+        let domains: Vec<Domains<'a>> = hard.map(|c| Domains::new(c, pod, nodes, None)).collect();
         if domains.is_empty() {
             return None;
         }
         Some(Box::new(move |node| {
-            let verdicts = domains.iter().map(|d| d.judge(node));
+            let verdicts = domains.iter().map(|d| d.judge_with_nominated(node, pod, nodes));
             verdicts.into_iter().find(|v| *v != Verdict::Fits).unwrap_or(Verdict::Fits)
         }))
     }
@@ -162,14 +182,17 @@ fn penalty(pods: f64, weight: f64, max_skew: i64) -> f64 {
     pods * weight + (max_skew - 1) as f64
 }
 
-/// Upstream's default: zones may differ by 3 pods, hosts by 5. The counts are kept up to date, so
-/// the cost does not depend on the number of replicas.
+/// Upstream's default: hosts may differ by 3 pods, zones by 5. A controller's counts are kept
+/// up to date, so the cost does not depend on the number of replicas.
 fn default_score<'a>(
     pod: &PodInfo,
     nodes: &'a Nodes,
     feasible: &[&NodeState],
 ) -> Option<NodeScore<'a>> {
-    let replicas = nodes.of_controller(pod.controller.as_ref()?)?;
+    let replicas = match &pod.controller {
+        Some(controller) => Cow::Borrowed(nodes.of_controller(controller)?),
+        None => Cow::Owned(nodes.behind_services_of(pod)?),
+    };
     let mut zones = BTreeSet::new();
     zones.extend(feasible.iter().filter_map(|node| node.zone.as_deref()));
     let (zone_weight, host_weight) = (weight(zones.len()), weight(feasible.len()));
@@ -177,10 +200,10 @@ fn default_score<'a>(
         let pods = |count: Option<&u32>| f64::from(count.copied().unwrap_or(0));
         let mut sum = 0.0;
         if let Some(zone) = &node.zone {
-            sum += penalty(pods(replicas.per_zone.get(zone)), zone_weight, 3);
+            sum += penalty(pods(replicas.per_zone.get(zone)), zone_weight, 5);
         }
         if node.has_hostname {
-            sum += penalty(pods(replicas.per_node.get(&node.id)), host_weight, 5);
+            sum += penalty(pods(replicas.per_node.get(&node.id)), host_weight, 3);
         }
         Some(sum.round() as i64)
     };
