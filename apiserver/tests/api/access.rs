@@ -380,11 +380,8 @@ async fn a_node_writes_nothing_that_is_of_the_whole_cluster() {
 async fn a_review_honors_the_field_selector() {
     let server = Server::start().await;
     let reviews = Resource::new("authorization.k8s.io", "v1", "subjectaccessreviews");
-    // This binding lets every node list all pods.
-    let binding = Target::one(&CLUSTER_ROLE_BINDINGS, "", "system:skiff:network-policy");
-    server.merge(&binding, json!({"subjects": []})).await.unwrap();
     let on = |operator: &str, node: &str| json!({"requirements": [{"key": "spec.nodeName", "operator": operator, "values": [node]}]});
-    for (selector, allowed) in [
+    for (selector, is_own) in [
         (json!({"rawSelector": "spec.nodeName=n1"}), true),
         (on("In", "n1"), true),
         (on("In", "n2"), false),
@@ -393,6 +390,9 @@ async fn a_review_honors_the_field_selector() {
         let attributes = json!({"verb": "list", "resource": "pods", "fieldSelector": selector});
         let spec = json!({"user": "system:node:n1", "groups": ["system:nodes"], "resourceAttributes": attributes});
         let review = make(&*server.api, &reviews, "", json!({"spec": spec})).await.unwrap();
-        assert_eq!(review["status"]["allowed"], allowed, "{selector}");
+        // The node authorizer allows a node its own pods, and a role for NetworkPolicies the others.
+        let reason = review["status"]["reason"].as_str().unwrap_or_default();
+        assert_eq!(review["status"]["allowed"], true, "{selector}");
+        assert_eq!(!reason.starts_with("RBAC"), is_own, "{selector}: {reason}");
     }
 }

@@ -68,7 +68,7 @@ const PLANTED_BUGS: &[[&str; 3]] = &[
     ["stale-owner-read", "custom-recreate/controllers-widgets", "living-owner"],
     ["dropped-watch-event", "web-drain/cache", "watch"],
     ["early-finalizer-removal", "exclusive-delete/kubelet-pods", "claim-in-use"],
-    ["double-counting", "job-create/crash-19", "job-count"],
+    ["double-counting", "job-create/crash-21", "job-count"],
     ["unrecorded-allocation", "services-create/cache", "unique-allocation"],
     ["uncharged-quota", "quota-exceed/controllers-pods", "quota"],
     ["uncharged-budget", "web-drain/controllers-pods", "budget"],
