@@ -1,8 +1,8 @@
 //! Reading and writing `metadata` of an object's JSON.
 
-use rand::RngExt;
 use std::collections::HashSet;
 
+use rand::RngExt;
 use serde_json::{Map, Value};
 use skiff_kinds::KindRef;
 

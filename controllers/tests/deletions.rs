@@ -9,18 +9,13 @@ use skiff_controllers::Config;
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS as CLAIMS, *};
 use skiff_proto::{Resource, Timestamp};
 
-use crate::support::{Cluster, node, object};
+use crate::support::{Cluster, node, object, settle};
 
 async fn start() -> Cluster {
     let cluster = Cluster::start(0, Config::default()).await;
     node(&cluster.api, "n1");
     settle().await;
     cluster
-}
-
-/// The clock is paused, so this returns only when the controllers are idle.
-async fn settle() {
-    tokio::time::sleep(Duration::from_secs(3)).await;
 }
 
 async fn delete(api: &FakeApi, resource: &Resource, namespace: &str, name: &str) {
@@ -196,7 +191,8 @@ async fn a_static_csi_volume_stays_released_for_its_provisioner() {
 /// On the real clock, by which the controller waits before it empties a namespace.
 #[tokio::test]
 async fn an_empty_namespace_that_a_finalizer_keeps_reports_no_content() {
-    let Cluster { api, .. } = &start().await;
+    let Cluster { api, .. } = &Cluster::start(0, Config::default()).await;
+    node(api, "n1");
     let mut held = pod("web", json!({"phase": "Running"}));
     held["metadata"]["finalizers"] = json!(["example.com/hold"]);
     api.put(&PODS, held);
@@ -209,7 +205,8 @@ async fn an_empty_namespace_that_a_finalizer_keeps_reports_no_content() {
         let mut conditions = namespace["status"]["conditions"].as_array().into_iter().flatten();
         conditions.any(|condition| condition["status"] == "True")
     };
-    delete(api, &NAMESPACES, "", "shop").await;
+    let shop = Target::one(&NAMESPACES, "", "shop");
+    api.delete(&shop, &DeleteOptions::default()).await.expect("deleted");
     api.until("the pod is reported", has_problem).await;
     api.remove(&PODS, "shop", "web");
     api.until("the conditions are cleared", |api| !has_problem(api)).await;

@@ -9,7 +9,7 @@ use skiff_controllers::Config;
 use skiff_proto::Resource;
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS as CLAIMS, *};
 
-use crate::support::{Cluster, node, object};
+use crate::support::{Cluster, node, object, settle};
 
 const LAG_MS: u64 = 10;
 
@@ -18,11 +18,6 @@ async fn start() -> Cluster {
     node(&cluster.api, "n1");
     settle().await;
     cluster
-}
-
-/// The clock is paused, so this returns only when the controllers are idle.
-async fn settle() {
-    tokio::time::sleep(Duration::from_secs(3)).await;
 }
 
 /// The controllers then act on the earlier writes before their caches show the later ones.

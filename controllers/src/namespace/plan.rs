@@ -55,7 +55,7 @@ pub fn plan(namespace: &Namespace, contents: &Contents, now: SystemTime) -> Vec<
         && contents.failures.is_empty()
         && contents.discovery_failure.is_none();
     status.conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
-    // A namespace that another finalizer keeps must not go on reporting content that is gone.
+    // A namespace that another finalizer keeps must not report content that is gone.
     let stays = namespace.spec.finalizers.len() > 1 || !namespace.metadata.finalizers.is_empty();
     if done && (!stays || status == namespace.status) {
         return vec![Action::Finalize];

@@ -49,6 +49,11 @@ impl Cluster {
     }
 }
 
+/// With a paused clock, this returns only when the controllers are idle.
+pub async fn settle() {
+    tokio::time::sleep(Duration::from_secs(3)).await;
+}
+
 pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Value {
     let api_version = match kind {
         "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" => "apps/v1",
