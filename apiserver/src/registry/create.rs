@@ -29,6 +29,7 @@ impl Registry {
         mut request: WriteRequest<'_>,
         json: &[u8],
     ) -> Result<Arc<Object>, Status> {
+        self.storage.start_history(request.target.kind).await;
         let mut names = 0;
         loop {
             let mut object = self.decode_and_mutate(request, json).await?;

@@ -13,7 +13,7 @@ use super::request::WriteRequest;
 use super::{Registry, field_managers};
 use crate::json_patches::{self, PatchError};
 use crate::meta;
-use skiff_kinds::{KindRef, size, zero_values};
+use skiff_kinds::{KindRef, custom, size, zero_values};
 
 /// A patch, read once for all tries.
 pub enum Parsed {
@@ -29,10 +29,15 @@ impl Registry {
         patch: &Patch,
     ) -> Result<Arc<Object>, Status> {
         let (kind, validation) = (request.target.kind, request.options.field_validation);
-        let patch = Parsed::new(patch)?;
+        let (patch, problems) = Parsed::new(patch, &request)?;
         let mut transform = |seen: &Seen, may_skip: bool| -> Result<Option<Value>, Status> {
             let mut patched = seen.versioned();
             patch.apply(kind, &mut patched)?;
+            if !problems.is_empty() {
+                let decoded = reread(kind, &mut patched, seen, FieldValidation::Warn, false)?;
+                let unknown = decoded.map(|(_, warnings)| warnings).unwrap_or_default();
+                return Err(not_strict(&[&problems[..], &unknown].concat()));
+            }
             let decoded = reread(kind, &mut patched, seen, validation, may_skip)?;
             Ok(decoded.map(|(new, warnings)| {
                 request.context.warn_all(warnings);
@@ -85,22 +90,45 @@ pub(super) fn undecodable(status: Status) -> Status {
     invalid
 }
 
+/// The error for a patch with duplicate or unknown fields.
+pub(super) fn not_strict(problems: &[String]) -> Status {
+    undecodable(Status::bad_request(format!("strict decoding error: {}", problems.join(", "))))
+}
+
 impl Parsed {
-    pub fn new(patch: &Patch) -> Result<Self, Status> {
+    /// Also returns the duplicate and unknown fields of the patch itself, if the request must be
+    /// rejected for them. Otherwise they become warnings, or are ignored.
+    pub fn new(patch: &Patch, request: &WriteRequest<'_>) -> Result<(Self, Vec<String>), Status> {
+        let mut problems = Vec::new();
+        let parsed = Self::read(patch, &mut problems)?;
+        match request.options.field_validation {
+            FieldValidation::Strict => return Ok((parsed, problems)),
+            FieldValidation::Warn => request.context.warn_all(problems),
+            FieldValidation::Ignore => {}
+        }
+        Ok((parsed, Vec::new()))
+    }
+
+    fn read(patch: &Patch, problems: &mut Vec<String>) -> Result<Self, Status> {
         match patch {
             Patch::Json(json) => {
-                let patch: json_patch::Patch = read(json)?;
+                let mut duplicates = Vec::new();
+                let operations = read(json, &mut duplicates)?;
+                let found = unknown_operation_fields(&operations).chain(duplicates);
+                problems.extend(found.map(|problem| format!("json patch {problem}")));
+                let patch: json_patch::Patch =
+                    serde_json::from_value(operations).map_err(unreadable)?;
                 if patch.0.len() > json_patches::MAX_OPERATIONS {
                     let message = PatchError::TooManyOperations(patch.0.len()).to_string();
                     return Err(Status::new(reason::REQUEST_ENTITY_TOO_LARGE, message));
                 }
                 Ok(Self::Json(patch))
             }
-            Patch::Merge(json) => read(json).map(Self::Merge),
+            Patch::Merge(json) => read(json, problems).map(Self::Merge),
             Patch::Strategic(json) => {
                 // As in kube-apiserver, the URL alone decides the type. Ansible patches a Scale
                 // with the kind of its Deployment.
-                let mut patch: Value = read(json)?;
+                let mut patch = read(json, problems)?;
                 if let Some(fields) = patch.as_object_mut() {
                     fields.retain(|name, _| name != "apiVersion" && name != "kind");
                 }
@@ -162,10 +190,29 @@ pub(super) fn keep_equivalent_templates(new: &mut Value, old: &Value) -> Result<
     Ok(())
 }
 
-fn read<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, Status> {
+/// The last of a duplicate field counts.
+fn read(json: &[u8], problems: &mut Vec<String>) -> Result<Value, Status> {
     size::check(json)?;
-    serde_json::from_slice(json)
-        .map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))
+    let text = std::str::from_utf8(json).map_err(unreadable)?;
+    let (patch, duplicates) = custom::json::read(text).map_err(unreadable)?;
+    problems.extend(duplicates.iter().map(|path| format!("duplicate field \"{path}\"")));
+    Ok(patch)
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Status {
+    Status::bad_request(format!("error decoding patch: {error}"))
+}
+
+fn unknown_operation_fields(operations: &Value) -> impl Iterator<Item = String> {
+    const MAX_REPORTED: usize = 100;
+    let operations = operations.as_array().into_iter().flatten().enumerate();
+    let fields = operations.flat_map(|(index, operation)| {
+        operation.as_object().into_iter().flatten().map(move |(name, _)| (index, name))
+    });
+    fields
+        .filter(|(_, name)| !["op", "path", "from", "value"].contains(&name.as_str()))
+        .map(|(index, name)| format!("unknown field \"[{index}].{name}\""))
+        .take(MAX_REPORTED)
 }
 
 /// Upstream's answer to a JSON patch that does not fit the object.

@@ -45,7 +45,11 @@ impl Registry {
         request: WriteRequest<'_>,
         patch: &Patch,
     ) -> Result<Arc<Object>, Status> {
-        self.write_scale(request, Input::Patch(Parsed::new(patch)?)).await
+        let (patch, problems) = Parsed::new(patch, &request)?;
+        if !problems.is_empty() {
+            return Err(super::patch::not_strict(&problems));
+        }
+        self.write_scale(request, Input::Patch(patch)).await
     }
 
     pub(super) async fn apply_scale(

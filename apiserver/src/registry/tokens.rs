@@ -10,7 +10,7 @@ use skiff_kinds::reviews::TOKEN_REQUEST;
 use skiff_proto::model::Pod;
 use skiff_proto::resource::{NODES, PODS, SECRETS};
 use skiff_proto::status::{Cause, Details, reason};
-use skiff_proto::{Object, Status, Timestamp};
+use skiff_proto::{Object, Resource, Status, Timestamp};
 
 use super::Registry;
 use super::request::WriteRequest;
@@ -19,6 +19,8 @@ use crate::authn::token::{Bound, Claims, MAX_SECONDS, Reference};
 use crate::storage::ObjectRef;
 use crate::storage::cache::Entry;
 
+/// A conflict names the kind of the request, because it has no resource of its own.
+const TOKEN_REQUEST_KIND: Resource = Resource::new("authentication.k8s.io", "v1", "TokenRequest");
 const MIN_SECONDS: i64 = 600;
 const DEFAULT_SECONDS: i64 = 3600;
 
@@ -41,7 +43,7 @@ impl Registry {
             let why = format!(
                 "the UID in the token request ({wanted}) does not match the UID of the service account ({uid})"
             );
-            return Err(Status::conflict(target.kind.resource(), target.name, &why));
+            return Err(Status::conflict(&TOKEN_REQUEST_KIND, target.name, &why));
         }
         let seconds = request["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
         check_seconds(target.name, seconds)?;
@@ -76,7 +78,7 @@ impl Registry {
         let token = issuer.sign(claims).map_err(Status::internal)?;
         let at = |seconds| Timestamp::from_unix(seconds).map(|at| at.to_string());
         request["metadata"] = json!({"name": target.name, "namespace": target.namespace,
-                                     "creationTimestamp": at(now)});
+                                     "uid": uid, "creationTimestamp": at(now)});
         request["spec"]["audiences"] = json!(audiences);
         request["spec"]["expirationSeconds"] = json!(seconds);
         // Also for an extended token, so that the kubelet replaces it within the hour.
@@ -126,8 +128,9 @@ impl Registry {
                 bound.pod = reference;
                 let node = &pod.spec.node_name;
                 if !node.is_empty() {
-                    bound.node =
-                        self.storage.lookup(&NODES, "", node).await?.map(|n| self::reference(&n));
+                    let known = self.storage.lookup(&NODES, "", node).await?;
+                    let uid = known.map(|node| node.object.uid().to_owned()).unwrap_or_default();
+                    bound.node = Some(Reference { name: node.clone(), uid });
                 }
             }
         }

@@ -95,7 +95,7 @@ impl Range<'_> {
             _ => return None,
         };
         let shape = match self.parameter("as") {
-            "" => Shape::Whole,
+            "" if self.parameter("g").is_empty() && self.parameter("v").is_empty() => Shape::Whole,
             "Table" => Shape::Table,
             "PartialObjectMetadata" | "PartialObjectMetadataList" => Shape::Metadata,
             _ => return None,

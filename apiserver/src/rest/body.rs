@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use skiff_kinds::protobuf;
 use skiff_kinds::size::MAX_BYTES;
-use skiff_kinds::tree::{self, Duplicates};
+use skiff_kinds::tree;
 use skiff_kit::fair::Slots;
 use skiff_proto::Status;
 use skiff_proto::status::reason;
@@ -54,19 +54,22 @@ async fn discard(mut body: Incoming) {
     }
 }
 
+/// A request's body as JSON.
+#[derive(Debug)]
+pub struct Converted {
+    pub json: Bytes,
+    /// A message for each duplicate key of a YAML body. They do not survive the conversion.
+    pub duplicates: Vec<String>,
+}
+
 /// An object in the format that its content type names; none names JSON.
-pub async fn to_json(
-    content_type: &str,
-    body: Bytes,
-    duplicates: Duplicates,
-    user: &User,
-) -> Result<Bytes, Status> {
+pub async fn to_json(content_type: &str, body: Bytes, user: &User) -> Result<Converted, Status> {
     match media_type(content_type) {
-        "" | "application/json" => Ok(body),
-        "application/yaml" => from_yaml(body, duplicates, user).await,
+        "" | "application/json" => Ok(Converted { json: body, duplicates: Vec::new() }),
+        "application/yaml" => from_yaml(body, user).await,
         PROTOBUF => {
             let object = protobuf::read(&body)?.ok_or_else(|| unreadable_protobuf(&body))?;
-            Ok(object.to_string().into())
+            Ok(Converted { json: object.to_string().into(), duplicates: Vec::new() })
         }
         _ => Err(unsupported(&["application/json", "application/yaml", PROTOBUF])),
     }
@@ -90,7 +93,7 @@ pub fn media_type(content_type: &str) -> &str {
 }
 
 /// On a thread of its own: a text of a few bytes may be nested deeply, or repeat itself by its anchors.
-pub async fn from_yaml(body: Bytes, duplicates: Duplicates, user: &User) -> Result<Bytes, Status> {
+pub async fn from_yaml(body: Bytes, user: &User) -> Result<Converted, Status> {
     let (read, answer) = oneshot::channel();
     let slot = YAML_READERS.acquire(user.tenant()).await;
     std::thread::Builder::new()
@@ -99,7 +102,7 @@ pub async fn from_yaml(body: Bytes, duplicates: Duplicates, user: &User) -> Resu
         .spawn(move || {
             // The thread keeps the slot even if the client disconnects.
             let _slot = slot;
-            read.send(yaml(&body, duplicates))
+            read.send(yaml(&body))
         })
         .map_err(|error| Status::internal(format!("starting a thread to read YAML: {error}")))?;
     answer
@@ -107,13 +110,13 @@ pub async fn from_yaml(body: Bytes, duplicates: Duplicates, user: &User) -> Resu
         .map_err(|_| Status::bad_request("the YAML in the request's body cannot be read"))?
 }
 
-fn yaml(body: &[u8], duplicates: Duplicates) -> Result<Bytes, Status> {
+fn yaml(body: &[u8]) -> Result<Converted, Status> {
     let broken = |why: String| Status::bad_request(format!("error converting YAML to JSON: {why}"));
     // Like kube-apiserver, this reads UTF-16 and rejects invalid UTF-8 even in a comment.
     let text = skiff_kit::text::decode(body, skiff_kit::text::Format::Verbatim);
     let text = text.map_err(|error| broken(error.to_string()))?;
-    let value = tree::from_yaml_of_request(&text, duplicates).map_err(broken)?;
-    Ok(value.to_string().into())
+    let (value, duplicates) = tree::from_yaml_of_request(&text).map_err(broken)?;
+    Ok(Converted { json: value.to_string().into(), duplicates })
 }
 
 pub fn unsupported(accepted: &[&str]) -> Status {
@@ -131,13 +134,9 @@ mod tests {
     #[tokio::test]
     async fn formats() {
         let read = async |kind, text: &'static str| {
-            to_json(
-                kind,
-                Bytes::from_static(text.as_bytes()),
-                Duplicates::LastWins,
-                &User::server(),
-            )
-            .await
+            to_json(kind, Bytes::from_static(text.as_bytes()), &User::server())
+                .await
+                .map(|converted| converted.json)
         };
         assert_eq!(
             read("application/yaml", "a: [yes, 1]").await,
@@ -154,8 +153,9 @@ mod tests {
     #[test]
     fn yaml_bodies_may_be_utf16() {
         let body: Vec<u8> = "\u{feff}a: ø\r\n".encode_utf16().flat_map(u16::to_be_bytes).collect();
-        assert_eq!(yaml(&body, Duplicates::Refused), Ok(Bytes::from(r#"{"a":"ø"}"#)));
-        let rejected = yaml(b"a: 1\nb: \xf8\n", Duplicates::Refused).expect_err("not UTF-8");
+        assert_eq!(yaml(&body).map(|converted| converted.json), Ok(Bytes::from(r#"{"a":"ø"}"#)));
+        let rejected =
+            yaml(b"a: 1\nb: \xf8\n").map(|converted| converted.json).expect_err("not UTF-8");
         assert!(rejected.message.contains("line 2 is not valid UTF-8"), "{}", rejected.message);
     }
 
@@ -163,10 +163,10 @@ mod tests {
     async fn one_user_does_not_occupy_every_yaml_reader() {
         let greedy = User::new("greedy", &[]);
         let _held = [YAML_READERS.acquire("greedy").await, YAML_READERS.acquire("greedy").await];
-        let mut waiting = std::pin::pin!(from_yaml("a: 1".into(), Duplicates::Refused, &greedy));
+        let mut waiting = std::pin::pin!(from_yaml("a: 1".into(), &greedy));
         assert!(futures_util::poll!(&mut waiting).is_pending());
-        let json = from_yaml("a: 1".into(), Duplicates::Refused, &User::new("other", &[])).await;
-        assert_eq!(json.expect("is read"), r#"{"a":1}"#);
+        let json = from_yaml("a: 1".into(), &User::new("other", &[])).await;
+        assert_eq!(json.expect("is read").json, r#"{"a":1}"#);
         assert!(futures_util::poll!(&mut waiting).is_pending());
     }
 }

@@ -1,6 +1,7 @@
 //! Which kinds there are: group by group, or all in one document for clients that know it. Made
 //! when asked; a client that has the same already is told so by its tag.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use base64::Engine as _;
@@ -158,6 +159,18 @@ fn kinds(catalog: &Catalog) -> Vec<Served> {
     let reviews = reviews::REVIEWS.into_iter().map(Served::Review);
     let measured = measured::KINDS.into_iter().map(KindRef::Builtin).map(Served::Measured);
     catalog.kinds().map(Served::Stored).chain(reviews).chain(measured).collect()
+}
+
+/// The discovery paths of the groups and versions that this server serves itself.
+pub fn paths(catalog: &Catalog) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
+    for kind in kinds(catalog) {
+        let Resource { group, version, .. } = kind.resource();
+        let parent = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{group}") };
+        paths.insert(format!("{parent}/{version}"));
+        paths.insert(parent);
+    }
+    paths
 }
 
 fn group(kind: &Served) -> &str {

@@ -13,11 +13,10 @@ use hyper::body::{Frame, Incoming};
 use serde_json::{Value, json};
 use skiff_client::{Api, Deleted, List, Patch, Propagation, Target, WriteOptions, Written};
 use skiff_kinds::protobuf::write::{self as protobuf, Document};
-use skiff_kinds::tree::Duplicates;
 use skiff_kinds::{KindRef, measured, reviews};
 use skiff_proto::resource::{JOBS, PODS, SERVICE_ACCOUNTS};
 use skiff_proto::status::reason;
-use skiff_proto::{Object, Timestamp};
+use skiff_proto::{FieldValidation, Object, Timestamp};
 use tonic::body::Body;
 
 use super::accept;
@@ -77,6 +76,9 @@ impl Call {
         let reads = matches!(verb, Verb::Get | Verb::List);
         if measured::find(&self.target.resource).is_some() && !reads {
             return Err(method_not_allowed());
+        }
+        if self.target.resource == reviews::BINDING.resource && !self.target.name.is_empty() {
+            return Err(super::not_found());
         }
         if verb != Verb::Post && self.is_create_only() {
             return Err(method_not_allowed());
@@ -320,7 +322,12 @@ impl Call {
     async fn apply(&self, body: Incoming) -> Answer {
         let options = options::write("PatchOptions", &self.query)?;
         let body = first_document::keep(body::read(body).await?, &self.context);
-        let json = body::from_yaml(body, self.duplicates(), &self.context.user).await?;
+        let body::Converted { json, duplicates } =
+            body::from_yaml(body, &self.context.user).await?;
+        if let Some(error) = self.report_duplicates(duplicates) {
+            let why = format!("error strict decoding YAML: error converting YAML to JSON: {error}");
+            return Err(skiff_proto::Status::bad_request(why));
+        }
         let patch = Patch::Apply { json, force: self.query.flag("force") };
         self.written(self.api.patch(&self.target, patch, &options).await?)
     }
@@ -360,12 +367,23 @@ impl Call {
         self.reply_list(List { items, ..List::default() }, warnings).await
     }
 
-    /// How to treat duplicate keys in YAML. They do not survive the conversion to JSON.
-    fn duplicates(&self) -> Duplicates {
+    /// Warns about the duplicate keys of a YAML body, or returns the error of strict validation.
+    fn report_duplicates(&self, duplicates: Vec<String>) -> Option<String> {
         match self.query.text("fieldValidation") {
-            "Strict" => Duplicates::Refused,
-            _ => Duplicates::LastWins,
+            "Strict" if !duplicates.is_empty() => {
+                return Some(format!("yaml: unmarshal errors:\n  {}", duplicates.join("\n  ")));
+            }
+            "Ignore" => {}
+            _ => self.context.warn_all(duplicates),
         }
+        None
+    }
+
+    /// The unknown fields of an object, so that one error can name them with its duplicate keys.
+    fn unknown_fields(&self, json: &[u8]) -> Vec<String> {
+        let kind = self.core.kind(&self.target.resource);
+        let decoded = kind.and_then(|kind| kind.decode(json, FieldValidation::Warn));
+        decoded.map(|(_, unknown)| unknown).unwrap_or_default()
     }
 
     async fn json(&self, body: Incoming) -> Result<Bytes, skiff_proto::Status> {
@@ -380,8 +398,12 @@ impl Call {
         }
         let resource = &self.target.resource;
         let is_served = || self.core.kind(resource).is_ok() || reviews::find(resource).is_some();
-        let json = body::to_json(kind, body, self.duplicates(), &self.context.user).await;
-        json.map_err(|unreadable| if is_served() { unreadable } else { super::not_found() })
+        let converted = body::to_json(kind, body, &self.context.user).await;
+        let body::Converted { json, duplicates } = converted
+            .map_err(|unreadable| if is_served() { unreadable } else { super::not_found() })?;
+        let Some(error) = self.report_duplicates(duplicates) else { return Ok(json) };
+        let problems = [vec![error], self.unknown_fields(&json)].concat().join(", ");
+        Err(skiff_proto::Status::bad_request(format!("strict decoding error: {problems}")))
     }
 
     fn written(&self, written: Written) -> Answer {

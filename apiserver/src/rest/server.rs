@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
 use super::query::Query;
-use super::{Answer, Asked, metrics, not_found, reply};
+use super::{Answer, Asked, discovery, metrics, not_found, reply};
 use crate::authn::MASTERS;
 use crate::core::Core;
 
@@ -40,6 +40,7 @@ pub async fn answer(asked: &Asked) -> Answer {
     let uri = asked.request.uri();
     let parts: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let (page, mut checks) = match parts.as_slice() {
+        [] => return Ok(paths(&asked.core)),
         ["version"] => return Ok(version(&asked.core)),
         ["skiff", "manifests"] => return manifests(asked).await,
         ["metrics"] => return Ok(reply::text(StatusCode::OK, metrics::text(&asked.core))),
@@ -77,6 +78,27 @@ pub async fn answer(asked: &Asked) -> Answer {
         };
     }
     Ok(reply::text(code, text + &summary))
+}
+
+/// The index that `kubectl get --raw /` prints.
+fn paths(core: &Core) -> Response<Body> {
+    let fixed = [
+        "/.well-known/openid-configuration",
+        "/api",
+        "/apis",
+        "/healthz",
+        "/livez",
+        "/metrics",
+        "/metrics/slis",
+        "/openapi/v2",
+        "/openapi/v3",
+        "/openid/v1/jwks",
+        "/readyz",
+        "/version",
+    ];
+    let mut paths = discovery::paths(&core.catalog());
+    paths.extend(fixed.map(str::to_owned));
+    reply::whole(StatusCode::OK, "application/json", json!({"paths": paths}).to_string())
 }
 
 /// Manifests can contain Secrets, so a role that may read every path is not enough.

@@ -18,6 +18,14 @@ impl Storage {
         self.convert_entry(target.kind, self.read_stored(target).await?).await
     }
 
+    /// Fills the kind's cache, whose history starts then. A client may watch from the version of its
+    /// first write. A failure is left for the next read to report.
+    pub async fn start_history(&self, kind: &KindRef) {
+        if kind.is_cached() && self.hub.filled(kind.resource()).is_none() {
+            let _ = self.hub.cache(kind).await;
+        }
+    }
+
     /// Like `read`, without conversion.
     pub async fn read_stored(&self, target: ObjectRef<'_>) -> Result<Arc<Entry>, Status> {
         if !target.kind.is_cached() {

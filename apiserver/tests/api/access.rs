@@ -344,6 +344,27 @@ async fn a_token_that_is_bound_to_a_node_ends_with_it() {
 }
 
 #[tokio::test]
+async fn a_pods_token_names_its_node_even_if_that_does_not_exist() {
+    let server = Server::with(with_tokens()).await;
+    let containers = json!([{"name": "c", "image": "i"}]);
+    let pod =
+        json!({"metadata": {"name": "p"}, "spec": {"nodeName": "gone", "containers": containers}});
+    server.create(&PODS, "default", pod).await.unwrap();
+    let request =
+        json!({"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "p"}}});
+    let account = one(&SERVICE_ACCOUNTS, "default");
+    let target = account.clone().subresource("token");
+    let answer = server.api.create(&target, request.to_string().into(), &Default::default()).await;
+    let answer = value(&answer.unwrap().object);
+    assert_eq!(answer["metadata"]["uid"], server.api.get(&account).await.unwrap().uid());
+    let token = answer["status"]["token"].as_str().unwrap();
+    let bearer = headers(&[("authorization", &format!("Bearer {token}"))]);
+    let user = server.core.identify(None, &bearer).await.unwrap();
+    assert_eq!(user.extra["authentication.kubernetes.io/node-name"], ["gone"]);
+    assert!(!user.extra.contains_key("authentication.kubernetes.io/node-uid"));
+}
+
+#[tokio::test]
 async fn a_node_writes_nothing_that_is_of_the_whole_cluster() {
     use skiff_proto::resource::{CSI_NODES, INGRESS_CLASSES, PERSISTENT_VOLUME_CLAIMS as CLAIMS};
     let server = Server::start().await;

@@ -132,6 +132,74 @@ async fn strict_validation_rejects_duplicate_keys_in_yaml() {
     }
 }
 
+/// The status code, the warnings and the body of a response.
+async fn outcome(response: http::Response<hyper::body::Incoming>) -> (u16, String, Value) {
+    let code = response.status().as_u16();
+    let warnings = response.headers().get_all("warning").iter();
+    let warnings: Vec<_> =
+        warnings.map(|value| value.to_str().unwrap().replace('\\', "")).collect();
+    (code, warnings.join("\n"), serde_json::from_slice(&content(response).await).unwrap())
+}
+
+#[tokio::test]
+async fn every_duplicate_field_of_a_yaml_body_or_a_patch_is_reported() {
+    let server = TlsServer::with(Config::default()).await;
+    let path = "/api/v1/namespaces/default/configmaps";
+    let map = r#"{"apiVersion": "/v1", "kind": "ConfigMap", "metadata": {"name": "a"}}"#;
+    let (code, _, created) = outcome(send(&server, "POST", path, &[], map).await).await;
+    assert_eq!((code, &created["apiVersion"]), (201, &json!("v1")));
+
+    let yaml =
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, name: a}\ndata:\n  k: x\n  k: z\n";
+    let in_yaml = [r#"line 3: key "name" already"#, r#"line 6: key "k" already"#];
+    let merge = r#"{"data": {"k": "x", "k": "z"}, "colour": "red"}"#;
+    let in_merge = [r#"duplicate field "data.k""#, r#"unknown field "colour""#];
+    let operations =
+        r#"[{"op": "add", "path": "/x", "path": "/data", "value": {"k": "z"}, "why": 1}]"#;
+    let in_operations = [r#"duplicate field "[0].path""#, r#"unknown field "[0].why""#];
+    for (method, content_type, body, expected) in [
+        ("PUT", "application/yaml", yaml, in_yaml),
+        ("PATCH", "application/apply-patch+yaml", yaml, in_yaml),
+        ("PATCH", "application/merge-patch+json", merge, in_merge),
+        ("PATCH", "application/strategic-merge-patch+json", merge, in_merge),
+        ("PATCH", "application/json-patch+json", operations, in_operations),
+    ] {
+        let write = async |validation: &str| {
+            let path = format!("{path}/a?dryRun=All&fieldManager=m&fieldValidation={validation}");
+            outcome(send(&server, method, &path, &[("content-type", content_type)], body).await)
+                .await
+        };
+        let (_, warnings, object) = write("Ignore").await;
+        assert_eq!((warnings.as_str(), &object["data"]["k"]), ("", &json!("z")), "{content_type}");
+        let (_, warnings, object) = write("Warn").await;
+        assert_eq!(object["data"]["k"], "z", "{content_type}");
+        let (code, _, status) = write("Strict").await;
+        assert!(code >= 400, "{content_type}");
+        for problem in expected {
+            assert!(warnings.contains(problem), "{content_type}: {warnings}");
+            assert!(status["message"].as_str().unwrap().contains(problem), "{status}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_root_lists_the_paths_and_unserved_requests_get_their_status_codes() {
+    let server = TlsServer::with(Config::default()).await;
+    let (_, _, root) = outcome(send(&server, "GET", "/", &[], "").await).await;
+    for path in ["/api/v1", "/apis/apps", "/apis/apps/v1", "/readyz"] {
+        assert!(root["paths"].as_array().unwrap().contains(&json!(path)), "{root}");
+    }
+    for (method, path, accept, code) in [
+        ("PUT", "pods/a/exec", "", 405),
+        ("GET", "bindings/a", "", 404),
+        ("GET", "pods", "application/json;g=meta.k8s.io;v=v1", 406),
+    ] {
+        let path = format!("/api/v1/namespaces/default/{path}");
+        let response = send(&server, method, &path, &[("accept", accept)], "").await;
+        assert_eq!(response.status(), code, "{method} {path}");
+    }
+}
+
 #[tokio::test]
 async fn a_yaml_list_is_streamed_and_equals_the_json_list() {
     let server = TlsServer::with(Config::default()).await;

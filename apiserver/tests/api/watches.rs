@@ -53,6 +53,15 @@ async fn resumes_from_a_list_without_a_gap() {
 }
 
 #[tokio::test]
+async fn the_first_watch_of_a_resource_can_start_at_an_earlier_create() {
+    let server = Server::start().await;
+    let first = server.config_map("a", "1").await;
+    server.config_map("b", "1").await;
+    let mut watch = server.watch(&CONFIG_MAPS, from(first.resource_version())).await.unwrap();
+    assert_eq!(next(&mut watch).await, "ADDED b");
+}
+
+#[tokio::test]
 async fn history_that_is_gone_is_expired() {
     let limits = Limits { history_bytes: 4096, ..Config::default().limits };
     let server = Server::with(Config { limits, ..Config::default() }).await;

@@ -2,6 +2,8 @@
 //! reads it (`yes` and `on` are booleans, `0644` is an octal number), and numbers as Go's JSON
 //! writes them (`3.0` and `1e0` are whole numbers).
 
+mod duplicates;
+
 use std::fmt;
 
 use serde::de::{DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -31,8 +33,24 @@ pub fn from_yaml(text: &str, duplicates: Duplicates) -> Result<Value, String> {
 }
 
 /// The same for a server: a request holds one object, where a file may hold a list of thousands.
-pub fn from_yaml_of_request(text: &str, duplicates: Duplicates) -> Result<Value, String> {
-    yaml_1_1(text, duplicates, MAX_YAML_NODES_OF_REQUEST)
+/// The last of a duplicate key counts, and the second result has a message for each such key.
+pub fn from_yaml_of_request(text: &str) -> Result<(Value, Vec<String>), String> {
+    const MAX_NODES: usize = MAX_YAML_NODES_OF_REQUEST;
+    if let Ok(value) = yaml_1_1(text, Duplicates::Refused, MAX_NODES) {
+        return Ok((value, Vec::new()));
+    }
+    let value = yaml_1_1(text, Duplicates::LastWins, MAX_NODES)?;
+    let marked = marked(text, false);
+    let source = marked.as_ref().map_or(text, |(text, _)| text);
+    let options = parser_options(Duplicates::LastWins, Booleans::Yaml11, MAX_NODES);
+    let found: Vec<duplicates::DuplicateKeys> =
+        serde_saphyr::from_multiple_with_options(source, options)
+            .map_err(|error| yaml_error(&error, text))?;
+    let unmarked = |message: String| match &marked {
+        Some((_, mark)) => message.replace(&mark.escape_unicode().to_string(), ""),
+        None => message,
+    };
+    Ok((value, found.into_iter().flat_map(|keys| keys.0).map(unmarked).collect()))
 }
 
 fn yaml_1_1(text: &str, duplicates: Duplicates, max_nodes: usize) -> Result<Value, String> {
@@ -182,16 +200,13 @@ fn without(mark: char, tree: Value) -> Value {
     }
 }
 
-fn parse<const STRICT: bool>(
-    text: &str,
+fn parser_options(
+    duplicates: Duplicates,
     booleans: Booleans,
     max_nodes: usize,
-) -> Result<Value, String>
-where
-    Tree<STRICT>: DeserializeOwned,
-{
+) -> serde_saphyr::Options {
     use serde_saphyr::{DuplicateKeyPolicy, budget, options};
-    let options = options! {
+    options! {
         legacy_octal_numbers: true,
         // Comments that the parser keeps count against a limit of 32 in a row.
         emit_comments: false,
@@ -204,8 +219,23 @@ where
             // The limits above also count what aliases expand to.
             enforce_alias_anchor_ratio: false,
         },
-        duplicate_keys: if STRICT { DuplicateKeyPolicy::Error } else { DuplicateKeyPolicy::LastWins },
-    };
+        duplicate_keys: match duplicates {
+            Duplicates::Refused => DuplicateKeyPolicy::Error,
+            Duplicates::LastWins => DuplicateKeyPolicy::LastWins,
+        },
+    }
+}
+
+fn parse<const STRICT: bool>(
+    text: &str,
+    booleans: Booleans,
+    max_nodes: usize,
+) -> Result<Value, String>
+where
+    Tree<STRICT>: DeserializeOwned,
+{
+    let duplicates = if STRICT { Duplicates::Refused } else { Duplicates::LastWins };
+    let options = parser_options(duplicates, booleans, max_nodes);
     // This skips empty documents, such as the one after a trailing `---`.
     let read: Result<Vec<Tree<STRICT>>, _> =
         serde_saphyr::from_multiple_with_options(text, options);

@@ -4,7 +4,7 @@ use serde_json::Value;
 use skiff_client::{ResourceInfo, Target};
 use skiff_inspect::fields::Reference;
 use skiff_inspect::goyaml;
-use skiff_kinds::tree::{self, Duplicates};
+use skiff_kinds::tree;
 use skiff_proto::Status;
 use skiff_proto::status::reason;
 
@@ -20,8 +20,9 @@ pub fn editable(object: &Value) -> String {
 }
 
 fn parse(yaml: &str) -> Result<Value, Status> {
-    tree::from_yaml_of_request(yaml, Duplicates::Refused)
-        .map_err(|error| Status::bad_request(format!("invalid YAML: {error}")))
+    let invalid = |error: String| Status::bad_request(format!("invalid YAML: {error}"));
+    let (object, duplicates) = tree::from_yaml_of_request(yaml).map_err(invalid)?;
+    if duplicates.is_empty() { Ok(object) } else { Err(invalid(duplicates.join(", "))) }
 }
 
 /// A new object, and where to create it.

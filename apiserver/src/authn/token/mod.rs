@@ -81,7 +81,10 @@ impl Claims {
         for (what, reference) in [("node", node), ("pod", pod)] {
             if let Some(Reference { name, uid }) = reference {
                 tell(&format!("{what}-name"), name);
-                tell(&format!("{what}-uid"), uid);
+                // A pod can be bound to a node that does not exist.
+                if !uid.is_empty() {
+                    tell(&format!("{what}-uid"), uid);
+                }
             }
         }
         let mut groups = account_groups(namespace);

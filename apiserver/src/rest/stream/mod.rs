@@ -92,6 +92,9 @@ pub async fn answer(
 ) -> Result<Response<Body>, Status> {
     // Before the request's options are checked, so that a forbidden request always gets 403.
     caller.authorize_stream(&target).await?;
+    if !matches!(*request.method(), http::Method::GET | http::Method::POST) {
+        return Err(super::method_not_allowed());
+    }
     let caller = Edge::new(caller);
     match target.subresource.as_str() {
         "portforward" => forward::answer(core, caller, target, request).await,

@@ -11,7 +11,7 @@ const MAX_REPEATED: usize = 100;
 
 /// Reads a document. Returns it with the paths of the fields that stand in it twice; the last
 /// of each counts. Nesting deeper than what can be stored is an error.
-pub(super) fn read(text: &str) -> Result<(Value, Vec<String>), Syntax> {
+pub fn read(text: &str) -> Result<(Value, Vec<String>), Syntax> {
     let mut walk = Walk { reader: Reader::new(text), repeated: Vec::new() };
     let value = walk.value(&Path::ROOT, 0)?;
     walk.reader.end()?;

@@ -11,7 +11,7 @@ mod errors;
 mod field_path;
 pub mod formats;
 pub mod gateway;
-mod json;
+pub mod json;
 mod kind;
 pub mod lists;
 mod metadata;

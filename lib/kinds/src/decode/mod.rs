@@ -129,8 +129,10 @@ fn check_identity(identity: &Identity<'_>, object: &mut Map<String, Value>) -> R
     };
     let api_version = given(object, "apiVersion").unwrap_or_else(|| expected.clone());
     let kind = given(object, "kind").unwrap_or_else(|| identity.kind.to_owned());
-    if api_version == expected && kind == identity.kind {
-        object.insert("apiVersion".to_owned(), Value::String(api_version));
+    // Clients that join a group and a version write `/v1` for the core group.
+    let is_core = identity.group.is_empty() && api_version.strip_prefix('/') == Some(&expected);
+    if (api_version == expected || is_core) && kind == identity.kind {
+        object.insert("apiVersion".to_owned(), Value::String(expected));
         object.insert("kind".to_owned(), Value::String(kind));
         return Ok(());
     }

@@ -64,9 +64,10 @@ pub(crate) static KIND: Kind = Kind {
 
 static RULES: Rules = Rules {
     has_status: true,
-    status_keeps: &["ownerReferences"],
+    status_keeps: &["ownerReferences", "deletionTimestamp"],
     has_generation: true,
     prepare_create,
+    prepare_status,
     validate,
     validate_new,
     validate_change: change::validate_change,
@@ -242,6 +243,21 @@ fn is_padded(number: &str) -> bool {
     digits.len() > 1 && digits.starts_with('0') || number == "-0"
 }
 
+/// A client may write only one of `podIP` and `podIPs`. If they disagree, `podIP` counts.
+fn prepare_status(pod: &mut Value, _old: &Value) {
+    let Some(status) = pod.get_mut("status") else { return };
+    let primary = text(status, "podIP");
+    let first = list(status, "podIPs").first().map_or("", |first| text(first, "ip"));
+    if primary == first {
+        return;
+    }
+    if primary.is_empty() {
+        status["podIP"] = json!(first);
+    } else {
+        status["podIPs"] = json!([{"ip": primary}]);
+    }
+}
+
 fn validate_status(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     immutable_annotations(&mut errors, new, old);
@@ -307,6 +323,20 @@ mod tests {
             (pod("n1", "Failed"), Some(10), None),
         ] {
             assert_eq!(grace_seconds(&pod, asked), expected, "{pod} {asked:?}");
+        }
+    }
+
+    #[test]
+    fn a_status_gets_both_fields_for_the_pods_addresses() {
+        let both = json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]});
+        for written in [
+            json!({"podIP": "10.0.0.1"}),
+            json!({"podIPs": [{"ip": "10.0.0.1"}]}),
+            json!({"podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.2"}]}),
+        ] {
+            let mut pod = json!({"status": written});
+            (KIND.rules.prepare_status)(&mut pod, &json!({}));
+            assert_eq!(pod["status"], both, "{written}");
         }
     }
 
