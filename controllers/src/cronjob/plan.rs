@@ -142,7 +142,8 @@ fn schedule(observed: &Observed<'_>, plan: &mut Plan, now: SystemTime) {
         Some(last) => last.unix(),
         None => seconds,
     };
-    let from = from.max(deadline.unwrap_or(i64::MIN));
+    // An `@every` interval keeps its phase: counted from the deadline, it might never end.
+    let from = deadline.and_then(|deadline| schedule.latest(from, deadline, zone)).unwrap_or(from);
     let due = schedule.latest(from, seconds, zone);
     // An `@every` interval counts from the previous time, not from this reconcile.
     let next = schedule.after(due.unwrap_or(from), zone).and_then(Timestamp::from_unix);
@@ -453,5 +454,14 @@ mod tests {
         for (now, minutes) in [("2024-05-01T08:40:00Z", 20), ("2024-05-01T09:10:00Z", 50)] {
             assert_eq!(look(&hourly, &[], now).recheck, Some(Duration::from_secs(minutes * 60)));
         }
+    }
+
+    #[test]
+    fn an_interval_that_is_longer_than_the_starting_deadline_runs() {
+        let hourly = cron_job(json!({"schedule": "@every 1h", "startingDeadlineSeconds": 60}));
+        assert!(look(&hourly, &[], "2024-05-01T09:00:30Z").create.is_some());
+        let late = look(&hourly, &[], "2024-05-01T09:10:00Z");
+        assert_eq!((created(&late), late.recheck), (None, Some(Duration::from_mins(50))));
+        assert!(look(&hourly, &[], "2024-05-01T10:00:00Z").create.is_some());
     }
 }
