@@ -7,7 +7,7 @@
 #   run.sh image [amd64|arm64]         the node image, as the root file system of an emulated VM
 #   run.sh image arm64-16k             the same, on a kernel with 16K pages, as on a Raspberry Pi 5
 #
-# docs/development.md lists the variables.
+# deploy/package/README.md lists the variables.
 set -euo pipefail
 # shellcheck source=deploy/package/common.sh
 . "$(dirname "$0")/../common.sh"
