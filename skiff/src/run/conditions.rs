@@ -15,7 +15,7 @@ use skiff_proto::node::conditions::{
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-// The condition types. docs/troubleshooting.md lists them.
+// The condition types. docs/status.md lists them.
 pub const AUTOSCALER: &str = "ClusterAutoscalerFailing";
 pub const CA_ROTATION: &str = "CARotationFailing";
 pub const CERTIFICATES: &str = "CertificateRenewalFailing";
