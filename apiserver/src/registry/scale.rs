@@ -167,7 +167,7 @@ fn check_identity(target: ObjectRef<'_>, seen: &Seen, scale: &Value) -> Result<(
     if !uid.is_empty() && uid != object.uid() {
         return Err(wrong_uid(target.kind, target.name, uid, object.uid()));
     }
-    if !version.is_empty() && version != object.resource_version() {
+    if !matches!(version, "" | "0") && version != object.resource_version() {
         return Err(Status::modified(target.kind.resource(), target.name));
     }
     Ok(())

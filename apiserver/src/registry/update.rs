@@ -209,7 +209,7 @@ fn check_identity(target: ObjectRef<'_>, new: &mut Value, seen: &Seen) -> Result
     }
     let version = meta::remove(new, "resourceVersion");
     let version = version.as_ref().and_then(Value::as_str).unwrap_or("");
-    if !version.is_empty() && version != seen.entry.object.resource_version() {
+    if !matches!(version, "" | "0") && version != seen.entry.object.resource_version() {
         return Err(Status::modified(kind.resource(), target.name));
     }
     keep_immutable_meta(new, old);

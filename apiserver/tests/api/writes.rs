@@ -425,3 +425,15 @@ async fn a_job_gets_a_new_start_time_only_when_it_resumes() {
         assert_eq!(result.is_ok(), is_valid, "day {day}: {result:?}");
     }
 }
+
+#[tokio::test]
+async fn an_update_with_resource_version_zero_is_unconditional() {
+    let server = Server::start().await;
+    server.config_map("a", "1").await;
+    let (target, mut changed) = (one(&CONFIG_MAPS, "a"), config_map("a", "2"));
+    changed["metadata"]["resourceVersion"] = json!("0");
+    let updated = server.update(&target, changed.clone()).await.unwrap();
+    assert_eq!(value(&updated)["data"], changed["data"]);
+    let patch = json!({"metadata": {"resourceVersion": "0", "labels": {"a": "b"}}});
+    assert!(server.merge(&target, patch).await.unwrap().labels().contains_key("a"));
+}

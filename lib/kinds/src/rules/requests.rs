@@ -75,7 +75,7 @@ impl KindRef {
     /// Whether an update may leave out the version, and so overwrite what it has not seen.
     pub fn check_version(&self, name: &str, version: &str) -> Result<(), Status> {
         let versioned = matches!(self, Self::Custom(_)) || self.is_one_of(VERSIONED);
-        if !versioned || !version.is_empty() {
+        if !versioned || !matches!(version, "" | "0") {
             return Ok(());
         }
         let error = FieldError {
