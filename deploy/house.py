@@ -33,7 +33,7 @@ SYNCHRONOUS = {"skiff-cel", "skiff-cni", "skiff-host", "skiff-kinds", "skiff-pro
 # Files and folders of these names decide and touch nothing.
 PURE = {"checks", "plan", "render", "table", "tracker", "matcher", "zone", "mvcc", "machine"}
 # Whole crates that do.
-PURE_CRATES = {"cel", "kinds", "proto"}
+PURE_CRATES = {"cel", "devices", "kinds", "proto"}
 WORLD = re.compile(
     r"\btokio::|\basync fn\b|\.await\b|\bstd::fs\b|\bstd::process\b|\bstd::thread\b"
     r"|\b(Tcp|Udp|Unix)(Stream|Listener|Socket|Datagram)\b|\bInstant::now\b|\bSystemTime::now\b|\bnow_utc\b"
@@ -68,7 +68,7 @@ REGISTRY = "registry+"
 # The other systems that skiffctl builds for, each with a pattern for the crates that do not work there.
 LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-plugin|containerd-client"
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
-CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
+CLIENT_CRATES = {"cel", "cli", "client", "console", "devices", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
 PLATFORM_FILES = re.compile(
     r"tools/cli/src/platform/unix\.rs|lib/kit/src/(bounded|clock/timerfd|dial|inotify|manifest_dir|memory|process_log)\.rs"

@@ -10,6 +10,8 @@ const PROTOS: &[&str] = &[
     "etcd/api/mvccpb/kv.proto",
     "etcd/api/etcdserverpb/rpc.proto",
     "deviceplugin/v1beta1/api.proto",
+    "dra/v1/api.proto",
+    "dra/health/api.proto",
     "csi/v1/csi.proto",
     "pluginregistration/v1/api.proto",
     "google/protobuf/struct.proto",

@@ -31,6 +31,12 @@ impl Context {
         Self { writer: Writer::new(self.accounts.api(account)), ..self.clone() }
     }
 
+    /// Fills the cache of resource claims as soon as the cluster has one.
+    pub fn follow_device_claims(&self) {
+        let claims = self.caches.device_claims.clone();
+        self.feed.on_device_claim(move || _ = claims.demand());
+    }
+
     /// Records Events as `component`.
     pub fn recorder(&self, component: &str) -> Recorder {
         Recorder::new(self.writer.api.clone(), component, "")

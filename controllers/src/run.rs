@@ -20,6 +20,7 @@ use crate::cronjob::CronJobController;
 use crate::csi::CsiController;
 use crate::daemonset::DaemonSetController;
 use crate::deployment::DeploymentController;
+use crate::devicetaint::DeviceTaintController;
 use crate::disruption::{DisruptionController, StaleTargets};
 use crate::endpoints::EndpointsController;
 use crate::endpointslice::EndpointSliceController;
@@ -37,6 +38,7 @@ use crate::nodelifecycle::NodeLifecycleController;
 use crate::persistentvolume::VolumeController;
 use crate::podgc::PodGcController;
 use crate::replicaset::ReplicaSetController;
+use crate::resourceclaim::{ClaimCreator, ClaimReleaser};
 use crate::resourcequota::QuotaController;
 use crate::serviceaccount::ServiceAccountController;
 use crate::serviceaccounttoken::TokenController;
@@ -169,6 +171,9 @@ fn controllers(context: &Context) -> Vec<Arc<dyn Controller>> {
     add(Part::EphemeralVolume, &|| {
         EphemeralVolumeController::new(&of("ephemeral-volume-controller"))
     });
+    add(Part::ResourceClaim, &|| ClaimCreator::new(&of("resource-claim-controller")));
+    add(Part::ResourceClaim, &|| ClaimReleaser::new(&of("resource-claim-controller")));
+    add(Part::DeviceTaint, &|| DeviceTaintController::new(&of("device-taint-eviction-controller")));
     add(Part::AttachDetach, &|| AttachDetachController::new(&of("attachdetach-controller")));
     add(Part::Csi, &|| CsiController::new(&of("skiff-csi-controller")));
     add(Part::NodeIpam, &|| NodeIpamController::new(&of("node-controller")));

@@ -5,6 +5,7 @@ mod builtin_dns;
 mod cluster_autoscaler;
 mod controllers;
 mod deletions;
+mod device_claims;
 mod gateways;
 mod job_histories;
 mod load_balancer;

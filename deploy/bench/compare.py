@@ -32,6 +32,7 @@ ROWS = {
     "watch-protobuf": Row(partial(rest.watch, encoding="protobuf"), BOTH, ("h2load",), {"Watch": Target(12)}),
     "grpc": Row(rest.grpc, ("skiff", BASELINE), ("bench_api", "baseline"), {"Pod creates": Target(1)}),
     "deploy": Row(scale.deployments, BOTH, (), {"Deployments": Target(10)}),
+    "devices": Row(scale.devices, BOTH, (), {"Pods with one device": Target(5)}),
     "cpu": Row(scale.cpu_per_pod, ("500 nodes", "5000 nodes"), (), {"CPU per pod": Target(at_most=1.2)}),
     "memory": Row(scale.memory, ("skiff",), (), {"Memory": Target(at_most=250)}),
     "scale": Row(scale.limit, ("skiff",), ("h2load",), {

@@ -5,9 +5,9 @@ import time
 from functools import partial
 from pathlib import Path
 
-from .api import PODS, RESET, Api, finish_load, load, manifest, serves, start_load
+from .api import PODS, RESET, Api, Object, finish_load, load, manifest, serves, start_load
 from .cluster import issue, service, simulate, start_control_plane, workload
-from .host import Figures, cpu_seconds, mebibytes, millis, restart, started, wait_for
+from .host import Figures, cpu_seconds, mebibytes, millis, require, restart, started, wait_for
 from .rest import CLIENTS, CONTAINER, POD, Size
 
 REPLICAS = 100
@@ -31,14 +31,14 @@ def is_ready(api: Api, path: str) -> bool:
     return bool(api.get(path).get("status", {}).get("readyReplicas") == REPLICAS)
 
 
-def deploy(pods: int, services: bool = False) -> float:
+def deploy(pods: int, services: bool = False, spec: Object | None = None) -> float:
     """Returns the seconds from the first request until all pods are Ready."""
     api, begin, paths = Api(), time.monotonic(), []
     for number in range(pods // REPLICAS):
         name, namespace = f"web-{number}", f"load-{number // DEPLOYMENTS_PER_NAMESPACE}"
         if services:
             api.create(service(name, name), namespace)
-        api.create(workload(manifest("v1", "Pod", name, spec={"containers": [CONTAINER]}), REPLICAS), namespace)
+        api.create(workload(manifest("v1", "Pod", name, spec=spec or {"containers": [CONTAINER]}), REPLICAS), namespace)
         paths.append(f"/apis/apps/v1/namespaces/{namespace}/deployments/{name}")
     for done, path in enumerate(paths):
         wait_for(f"Deployment {done + 1} of {len(paths)}", partial(is_ready, api, path), 3600, begin)
@@ -59,6 +59,30 @@ def deployments(side: str, size: Size, nodes: int = 1000) -> Figures:
     yield f"Deployments of {pods:,} pods Ready on {nodes:,} nodes, s", deploy(pods)
     yield "Control plane CPU per pod, ms", (cpu_seconds(*pids) - cpu) * 1000 / pods
     yield "Control plane memory, MiB", sum(map(mebibytes, pids))
+
+
+def devices(side: str, size: Size) -> Figures:
+    """Each pod gets a claim from a template, and there are exactly as many devices as pods."""
+    nodes, per_node, version, driver = size(100, 10), 10, "resource.k8s.io/v1", "gpu.skiff.test"
+    pods = nodes * per_node
+    pids = prepare(side, nodes, pods)
+    api, selector = Api(), {"cel": {"expression": f"device.driver == '{driver}'"}}
+    api.call("POST", f"/apis/{version}/deviceclasses", manifest(version, "DeviceClass", driver, spec={"selectors": [selector]}))
+    for name in [node["metadata"]["name"] for node in api.items("/api/v1/nodes")]:
+        spec = {"driver": driver, "nodeName": name, "pool": {"name": name, "generation": 1, "resourceSliceCount": 1},
+                "devices": [{"name": f"gpu-{number}", "attributes": {"index": {"int": number}}} for number in range(per_node)]}
+        api.call("POST", f"/apis/{version}/resourceslices", manifest(version, "ResourceSlice", name, spec=spec))
+    claim = {"devices": {"requests": [{"name": "gpu", "exactly": {"deviceClassName": driver}}]}}
+    api.create(manifest(version, "ResourceClaimTemplate", "gpu", spec={"spec": claim}), "load-0")
+    time.sleep(2)
+    cpu = cpu_seconds(*pids)
+    seconds = deploy(pods, spec={"containers": [{**CONTAINER, "resources": {"claims": [{"name": "gpu"}]}}],
+                                 "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "gpu"}]})
+    used = cpu_seconds(*pids) - cpu
+    results = [result for claim in Api().items(f"/apis/{version}/resourceclaims") for result in claim["status"]["allocation"]["devices"]["results"]]
+    require(len({(result["pool"], result["device"]) for result in results}) == pods, "the pods do not each have their own device")
+    yield f"Pods with one device each, {pods:,} Ready on {nodes:,} nodes, s", seconds
+    yield "Control plane CPU per pod, ms", used * 1000 / pods
 
 
 def cpu_per_pod(side: str, size: Size) -> Figures:

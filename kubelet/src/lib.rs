@@ -8,6 +8,7 @@ pub mod backup;
 pub mod config;
 mod cri;
 pub mod device;
+mod device_claims;
 pub mod eviction;
 pub mod host;
 pub mod image;

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use crate::admission::cgroup_layout;
 use crate::config::Config;
 use crate::device::Devices;
+use crate::device_claims::DeviceClaims;
 use crate::host::cgroup::Cgroups;
 use crate::pod::network::network_key;
 use crate::pod::termination::MIN_STOP_TIMEOUT;
@@ -46,6 +47,7 @@ pub struct Orphans {
     pub config: Arc<Config>,
     pub cgroups: Cgroups,
     pub devices: Arc<Devices>,
+    pub device_claims: Arc<DeviceClaims>,
     pub volumes_in_use: Arc<VolumesInUse>,
     pub attached_volumes: Arc<AttachedVolumes>,
     pub csi_drivers: Arc<CsiDrivers>,
@@ -64,6 +66,11 @@ impl Orphans {
         loop {
             // A driver that is away has volumes of pods that have gone.
             self.csi_drivers.wait(wake);
+            if self.device_claims.has_other_pods(known) {
+                self.device_claims.drivers.follow(wake);
+            } else {
+                self.device_claims.drivers.unfollow(wake);
+            }
             let clean = self.sweep(known).await;
             if clean {
                 backoff.reset();
@@ -130,7 +137,9 @@ impl Orphans {
                 }
             }
         }
-        self.sweep_folders(&|uid| known(uid) || left.contains(uid)).await && left.is_empty()
+        let may_run = |uid: &str| known(uid) || left.contains(uid);
+        let are_folders_removed = self.sweep_folders(&may_run).await;
+        self.device_claims.sweep(&may_run).await && are_folders_removed && left.is_empty()
     }
 
     /// Folders of pods that nobody knows: their volumes, networks and cgroups.

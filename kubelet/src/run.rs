@@ -208,7 +208,8 @@ async fn start(
     tasks.spawn(eviction.run());
     if node.config.cri_socket.is_some() {
         let socket = node.config.root_dir.join("pod-resources/kubelet.sock");
-        let service = PodResources { workers: workers.clone(), devices: node.devices.clone() };
+        let (devices, device_claims) = (node.devices.clone(), orphans.device_claims.clone());
+        let service = PodResources { workers: workers.clone(), devices, device_claims };
         tasks.spawn(cri::serve(service.into(), socket, PodResources::route));
     }
     mirrors.api_synced();
@@ -222,6 +223,9 @@ async fn start(
             .await
             .is_ok();
     tasks.spawn(async move { local_volumes.reclaim_forever().await });
+    keep_running(tasks, "DRA drivers", (plugins.dra_drivers.clone(), node), |(drivers, node)| {
+        Box::pin(drivers.remove_slices_forever(&*node.api, &node.config.node_name))
+    });
     keep_running(tasks, "CSI drivers", plugins, |plugins| Box::pin(plugins.follow_forever()));
     keep_running(tasks, "image garbage collection", image_gc, |gc| Box::pin(gc.collect_forever()));
     tasks.spawn(async move {

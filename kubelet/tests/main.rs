@@ -2,6 +2,7 @@
 
 mod advisories;
 mod containers;
+mod device_claims;
 mod devices;
 mod fakes;
 mod image_store;

@@ -5,6 +5,7 @@
 pub mod allocation;
 pub mod copies;
 pub mod csi;
+pub mod device_claims;
 pub mod duration;
 pub mod endpoints;
 pub mod expiry;
@@ -100,6 +101,14 @@ pub mod grpc {
     }
     pub mod deviceplugin {
         tonic::include_proto!("v1beta1");
+    }
+    pub mod dra {
+        pub mod v1 {
+            tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1");
+        }
+        pub mod health {
+            tonic::include_proto!("v1alpha1");
+        }
     }
     pub mod pluginregistration {
         tonic::include_proto!("pluginregistration");

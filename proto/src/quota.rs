@@ -8,6 +8,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::allocation::held_spec;
+use crate::device_claims::{CLASS_RESOURCE_PREFIX, extended_claim_name, is_extended_resource};
+use crate::model::device::DeviceClass;
 use crate::model::{
     Pod, PodAffinityTerm, PodSpec, ResourceQuotaSpec, ResourceRequirements, ScopeRequirement,
 };
@@ -64,7 +66,43 @@ pub fn counted(name: &str) -> &str {
     }
 }
 
+/// Like [`counted`], with resource claims for an extended resource that a DeviceClass may provide.
+pub fn all_counted(name: &str) -> impl Iterator<Item = &str> {
+    let is_extended = name.strip_prefix("requests.").is_some_and(is_extended_resource);
+    std::iter::once(counted(name)).chain(is_extended.then_some(RESOURCE_CLAIMS))
+}
+
 impl Charge {
+    /// Also charges a claim's devices as the extended resources of their classes. If the scheduler
+    /// created the claim for `owner`, what that pod is charged already does not count again.
+    pub fn add_extended_resources(
+        &mut self,
+        claim: &Value,
+        classes: &[DeviceClass],
+        owner: Option<&Pod>,
+    ) {
+        let is_for_owner = |pod: &&Pod| {
+            claim["metadata"]["name"] == extended_claim_name(&pod.metadata.name, &pod.metadata.uid)
+                && !pod.status.has_ended()
+        };
+        let paid = owner.filter(is_for_owner).map(|pod| pod_amounts(&pod.spec)).unwrap_or_default();
+        let mut extended = Amounts::new();
+        for (name, count) in &self.amounts {
+            let Some(class) = name.strip_suffix(DEVICES_OF_CLASS) else { continue };
+            let named = classes.iter().find(|known| known.metadata.name == class);
+            let named = named
+                .map(|class| class.spec.extended_resource_name.clone())
+                .filter(|name| !name.is_empty());
+            for resource in named.into_iter().chain([format!("{CLASS_RESOURCE_PREFIX}{class}")]) {
+                add(&mut extended, &[(format!("requests.{resource}"), count.clone())].into());
+            }
+        }
+        for (name, count) in extended {
+            let unpaid = paid.get(&name).map_or_else(|| count.clone(), |paid| count.minus(paid));
+            self.amounts.insert(name, unpaid);
+        }
+    }
+
     pub fn of(resource: &Resource, object: &Value, now: SystemTime) -> Self {
         let one = || Quantity::from_value(1);
         let name = resource.group_resource();
@@ -341,6 +379,29 @@ mod tests {
 
     fn container(requests: Value, limits: Value) -> Value {
         json!({"name": "c", "resources": {"requests": requests, "limits": limits}})
+    }
+
+    #[test]
+    fn a_claim_counts_as_the_extended_resource_of_its_class_unless_its_pod_has_paid() {
+        use crate::Model;
+        let class =
+            json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "a.test/gpu"}});
+        let classes = [DeviceClass::from_value(&class).expect("a class")];
+        let spec = json!({"containers": [container(json!({"a.test/gpu": "2"}), json!({}))]});
+        let pod = Pod::from_value(&json!({"metadata": {"name": "web", "uid": "1"}, "spec": spec}))
+            .expect("a pod");
+        for (name, expected) in [("own".to_owned(), 2), (extended_claim_name("web", "1"), 0)] {
+            let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 2}});
+            let claim =
+                json!({"metadata": {"name": name}, "spec": {"devices": {"requests": [request]}}});
+            let mut charge = Charge::of(&crate::resource::RESOURCE_CLAIMS, &claim, noon());
+            charge.add_extended_resources(&claim, &classes, Some(&pod));
+            assert_eq!(charge.amounts["requests.a.test/gpu"].value(), expected);
+            assert_eq!(
+                charge.amounts["requests.deviceclass.resource.kubernetes.io/gpu"].value(),
+                2
+            );
+        }
     }
 
     #[test]

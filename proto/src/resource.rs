@@ -75,6 +75,11 @@ pub const CONFIG_MAPS: Resource = Resource::new("", "v1", "configmaps");
 pub const SECRETS: Resource = Resource::new("", "v1", "secrets");
 pub const SERVICE_ACCOUNTS: Resource = Resource::new("", "v1", "serviceaccounts");
 pub const PERSISTENT_VOLUMES: Resource = Resource::new("", "v1", "persistentvolumes");
+pub const DEVICE_CLASSES: Resource = Resource::new("resource.k8s.io", "v1", "deviceclasses");
+pub const RESOURCE_CLAIMS: Resource = Resource::new("resource.k8s.io", "v1", "resourceclaims");
+pub const RESOURCE_CLAIM_TEMPLATES: Resource =
+    Resource::new("resource.k8s.io", "v1", "resourceclaimtemplates");
+pub const RESOURCE_SLICES: Resource = Resource::new("resource.k8s.io", "v1", "resourceslices");
 pub const PERSISTENT_VOLUME_CLAIMS: Resource = Resource::new("", "v1", "persistentvolumeclaims");
 pub const STORAGE_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "storageclasses");
 pub const VOLUME_ATTACHMENTS: Resource = Resource::new("storage.k8s.io", "v1", "volumeattachments");

@@ -17,6 +17,8 @@ pub trait Trial: Send {
     fn move_pod(&mut self, pod: &str, node: Option<&str>);
     /// Puts a replica of a pod on a node, without running the filters.
     fn copy_pod(&mut self, pod: &str, node: &str);
+    /// Replaces the devices of a node with unused copies of those of `model`.
+    fn copy_devices(&mut self, model: &str, node: &str);
     /// True if the filters cannot tell the two pods apart.
     fn is_alike(&self, pod: &str, other: &str) -> bool;
     /// The position of the first node that passes the filters for a pod that is on no node.
@@ -24,5 +26,5 @@ pub trait Trial: Send {
     fn first_fit(&self, pod: &str, nodes: &mut dyn Iterator<Item = &str>) -> Result<usize, String>;
 }
 
-/// Creates a trial without nodes and pods, from Namespaces and storage objects.
+/// Creates a trial without nodes and pods, from Namespaces, and storage and device objects.
 pub type Simulator = fn(&[Arc<Object>]) -> Box<dyn Trial>;

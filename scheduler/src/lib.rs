@@ -6,6 +6,7 @@
 
 pub mod budgets;
 pub mod config;
+pub mod devices;
 pub mod driver;
 pub mod framework;
 pub mod listening;

@@ -10,6 +10,7 @@ use skiff_proto::node::conditions::DNS_UNAVAILABLE;
 use skiff_proto::storage::VolumeSpace;
 use skiff_proto::{Labels, Object};
 
+use crate::devices::Devices;
 use crate::listening::{self, Server};
 use crate::pod::{HostPort, PodInfo, PodUid, Rules, Template};
 use crate::resources::Resources;
@@ -169,6 +170,7 @@ pub struct Nodes {
     pub services: Services,
     pub namespaces: Namespaces,
     pub storage: Storage,
+    pub devices: Devices,
 }
 
 impl Nodes {

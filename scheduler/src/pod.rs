@@ -11,6 +11,7 @@ use skiff_proto::placement::NodeTerm;
 use skiff_proto::storage::claim_name;
 use skiff_proto::{Labels, Object, ObjectKey, ObjectReference, Timestamp};
 
+use crate::devices::PodDevices;
 use crate::resources::{Resources, pod_requests, pod_requests_for_scoring};
 use crate::terms::{PodTerm, Spread};
 
@@ -46,6 +47,7 @@ pub struct PodInfo {
     pub started: Option<Timestamp>,
     /// PersistentVolumeClaims of its own namespace.
     pub claims: Vec<PodClaim>,
+    pub devices: Option<Box<PodDevices>>,
     /// The reason and message of the PodScheduled condition, if that is False.
     pub not_scheduled: Option<Box<(String, String)>>,
 }
@@ -174,6 +176,7 @@ impl PodInfo {
             created: meta.creation_timestamp,
             started: status.start_time,
             claims: claims(pod),
+            devices: PodDevices::of(pod),
             not_scheduled: scheduled
                 .filter(|c| c.status == "False")
                 .map(|c| Box::new((c.reason.clone(), c.message.clone()))),
@@ -210,6 +213,7 @@ impl PodInfo {
             && self.gated == other.gated
             && self.requests == other.requests
             && self.rules == other.rules
+            && self.devices == other.devices
     }
 
     /// The only nodes it can go to, if its required affinity names them (as that of

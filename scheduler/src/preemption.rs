@@ -73,6 +73,7 @@ pub fn preempt(
             Err(Verdict::Unschedulable(reasons) | Verdict::Unresolvable(reasons)) => {
                 reasons.into_iter().for_each(|reason| diagnosis.count(reason, 1));
             }
+            Err(Verdict::Error(reason)) => diagnosis.count(reason, 1),
             Err(Verdict::Fits) => {}
         }
         if one_keeps_budgets && candidates.len() >= wanted {

@@ -106,6 +106,13 @@ impl SchedulingQueue {
         Some(waiting.pod)
     }
 
+    /// The pod that `pop` has returned was not tried, so its back-off must not grow.
+    pub fn undo_attempt(&mut self, uid: &PodUid) {
+        if let Some(attempts) = self.attempts.get_mut(uid) {
+            *attempts = attempts.saturating_sub(1);
+        }
+    }
+
     /// No node would do; `refused_by` are the filters whose events may wake it.
     pub fn add_unschedulable(&mut self, pod: Arc<PodInfo>, refused_by: u32, now: Moment) {
         let retry_from = now + self.backoff_of(&pod.uid);

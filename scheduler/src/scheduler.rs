@@ -1,6 +1,8 @@
 //! The scheduler's whole state and every decision, without I/O: what the cluster tells goes
 //! in, decisions come out, time and randomness are given.
 
+mod device_claims;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +11,7 @@ use skiff_kit::panics::{self, Panicked};
 use skiff_proto::{Labels, ObjectKey, Selector};
 
 use crate::budgets::{Budget, Budgets};
+use crate::devices::{Held, Plan, Watched};
 use crate::framework::{Attempt, ClusterEvent, Framework, NO_NODES, Rejected};
 use crate::nodes::{NodeId, NodeInfo, Nodes};
 use crate::plugins::choose_volumes;
@@ -36,6 +39,11 @@ pub enum Decision {
         nominated_node: String,
         preemption: Option<Preemption>,
     },
+    /// Take the allocation from a resource claim that keeps the pod from running, or delete the
+    /// claim if it is for the pod's extended resources. The pod is tried again after a back-off.
+    Release { pod: Arc<PodInfo>, claim: ObjectKey, message: String },
+    /// Report that a filter cannot judge the pod. It is tried again after a back-off.
+    Error { pod: Arc<PodInfo>, message: String },
     /// The attempt panicked: tell so. The pod is tried again after a back-off.
     Broken { pod: Arc<PodInfo>, panicked: Box<Panicked> },
 }
@@ -43,7 +51,11 @@ pub enum Decision {
 impl Decision {
     pub fn pod(&self) -> &Arc<PodInfo> {
         match self {
-            Self::Bind { pod, .. } | Self::Wait { pod, .. } | Self::Broken { pod, .. } => pod,
+            Self::Bind { pod, .. }
+            | Self::Wait { pod, .. }
+            | Self::Release { pod, .. }
+            | Self::Error { pod, .. }
+            | Self::Broken { pod, .. } => pod,
         }
     }
 }
@@ -61,7 +73,7 @@ struct Assumed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// No Binding has been sent yet, so a preemption can free the node without deleting the pod.
-    AwaitsVolumes,
+    AwaitsClaims,
     Preempted,
     Binding,
 }
@@ -74,6 +86,11 @@ pub struct Scheduler {
     queue: SchedulingQueue,
     assumed: HashMap<PodUid, Assumed>,
     expiries: BTreeSet<(Moment, PodUid)>,
+    held: Held,
+    /// What pods have needed so far.
+    needs_watched: Watched,
+    /// From the decision until the claims are written, even if the pod is deleted meanwhile.
+    device_plans: HashMap<PodUid, Arc<Plan>>,
     start: NodeId,
     random: Random,
 }
@@ -89,6 +106,9 @@ impl Scheduler {
             queue: SchedulingQueue::default(),
             assumed: HashMap::new(),
             expiries: BTreeSet::new(),
+            held: Held::default(),
+            needs_watched: Watched::Nothing,
+            device_plans: HashMap::new(),
             start: 0,
             random: Random::new(seed),
         }
@@ -99,7 +119,8 @@ impl Scheduler {
     }
 
     pub fn depths(&self) -> Depths {
-        self.queue.depths()
+        let depths = self.queue.depths();
+        Depths { gated: depths.gated + self.held.count(), ..depths }
     }
 
     pub fn set_node(&mut self, node: NodeInfo, now: Moment) {
@@ -148,12 +169,12 @@ impl Scheduler {
         self.assumed.contains_key(uid)
     }
 
-    /// True if the pod has lost its node to a more important one while it waited for its volumes.
+    /// True if the pod has lost its node to a more important one while it waited for its claims.
     pub fn is_preempted(&self, uid: &PodUid) -> bool {
         self.assumed.get(uid).is_some_and(|assumed| assumed.stage == Stage::Preempted)
     }
 
-    /// Ends the wait for volumes. Returns false if the pod was preempted, and must not be bound.
+    /// Ends the wait for claims. Returns false if the pod was preempted, and must not be bound.
     pub fn start_binding(&mut self, uid: &PodUid) -> bool {
         if self.is_preempted(uid) {
             return false;
@@ -186,6 +207,7 @@ impl Scheduler {
 
     /// A pod as the API shows it now.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>, now: Moment) {
+        self.held.remove(&pod.uid);
         // The API does not bind a terminating pod.
         if pod.finished || (pod.terminating && pod.node_name.is_empty()) {
             self.remove_pod(&pod.uid, now);
@@ -235,8 +257,10 @@ impl Scheduler {
     pub fn remove_pod(&mut self, uid: &PodUid, now: Moment) {
         self.forget_assumed(uid, now);
         self.queue.remove(uid);
+        self.held.remove(uid);
         self.end_nomination(uid, None, now);
         if let Some(pod) = self.nodes.take_away(uid) {
+            self.forget_unseen_claim(&pod, now);
             self.wake(&ClusterEvent::PodRemoved(&pod), now);
         }
     }
@@ -246,7 +270,10 @@ impl Scheduler {
         if let Some(binding) = self.repeat_binding(now) {
             return Some(binding);
         }
-        let pod = self.queue.pop(now)?;
+        let pod = match self.pop_unless_held(now)? {
+            Ok(pod) => pod,
+            Err(release) => return Some(*release),
+        };
         // Whatever a pod makes a plugin do, the others are placed.
         let decided = panics::catch(|| {
             panics::drill("scheduler", &pod.key);
@@ -254,6 +281,7 @@ impl Scheduler {
         });
         Some(decided.unwrap_or_else(|panicked| {
             self.forget_assumed(&pod.uid, now);
+            self.end_device_plan(&pod, now);
             self.nodes.take_away(&pod.uid);
             self.nodes.withdraw(&pod.uid);
             self.queue.add_backoff(pod.clone(), now);
@@ -264,9 +292,27 @@ impl Scheduler {
     fn attempt(&mut self, pod: &Arc<PodInfo>, now: Moment) -> Decision {
         let (start, random) = (&mut self.start, &mut self.random);
         match self.framework.schedule(pod, &self.nodes, start, random) {
-            Attempt::Fits { node } => self.assume(pod.clone(), node, now),
-            Attempt::Rejected(rejected) => self.refuse(pod.clone(), rejected, now),
+            Attempt::Fits { node } => match self.assume_devices(pod, node) {
+                Ok(()) => self.assume(pod.clone(), node, now),
+                Err(failure) => self.fail(pod.clone(), failure.to_string(), now),
+            },
+            Attempt::Rejected(Rejected { error: Some(error), .. }) => {
+                self.fail(pod.clone(), error.into_owned(), now)
+            }
+            Attempt::Rejected(rejected) => {
+                match self.framework.claim_to_release(pod, &self.nodes, rejected.by) {
+                    Some(claim) => {
+                        self.release(pod.clone(), claim, &rejected.diagnosis.message(), now)
+                    }
+                    None => self.refuse(pod.clone(), rejected, now),
+                }
+            }
         }
+    }
+
+    fn fail(&mut self, pod: Arc<PodInfo>, message: String, now: Moment) -> Decision {
+        self.queue.add_backoff(pod.clone(), now);
+        Decision::Error { pod, message }
     }
 
     /// When `decide` may have something to do without any change.
@@ -311,7 +357,8 @@ impl Scheduler {
         let node = self.nodes.at(node).map(|n| n.info.name.clone()).unwrap_or_default();
         self.end_nomination(&pod.uid, Some(&node), now);
         self.nodes.place(&pod, &node);
-        let stage = if pod.claims.is_empty() { Stage::Binding } else { Stage::AwaitsVolumes };
+        let has_claims = !pod.claims.is_empty() || self.device_plans.contains_key(&pod.uid);
+        let stage = if has_claims { Stage::AwaitsClaims } else { Stage::Binding };
         let assumed = Assumed { pod: pod.clone(), expires: None, repeats: 0, stage };
         self.assumed.insert(pod.uid.clone(), assumed);
         self.wake(&ClusterEvent::PodPlaced(&pod), now);

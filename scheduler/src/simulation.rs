@@ -18,7 +18,7 @@ struct Simulation {
     pods: HashMap<PodUid, Arc<PodInfo>>,
 }
 
-/// Reads Namespaces, claims, volumes, StorageClasses and CSINodes, and ignores other objects.
+/// Reads Namespaces and the objects that describe storage and devices, and ignores the others.
 pub fn simulate(objects: &[Arc<Object>]) -> Box<dyn Trial> {
     let mut nodes = Nodes::default();
     for object in objects {
@@ -31,6 +31,9 @@ pub fn simulate(objects: &[Arc<Object>]) -> Box<dyn Trial> {
             "PersistentVolume" => storage.set_volume(&object.key(), parsed(object)),
             "StorageClass" => storage.set_class(&object.key(), parsed(object)),
             "CSINode" => storage.set_csi_node(&object.key(), parsed(object)),
+            "DeviceClass" => nodes.devices.inventory.set_class(object.name(), parsed(object)),
+            "ResourceSlice" => nodes.devices.inventory.set_slice(object.name(), parsed(object)),
+            "ResourceClaim" => drop(nodes.devices.set_claim(&object.key(), parsed(object))),
             _ => {}
         }
     }
@@ -39,6 +42,12 @@ pub fn simulate(objects: &[Arc<Object>]) -> Box<dyn Trial> {
 
 fn parsed<T: skiff_proto::Model>(object: &Object) -> Option<Arc<T>> {
     object.parse().ok().map(Arc::new)
+}
+
+impl Simulation {
+    fn uses_device_claims(&self, pod: &PodInfo) -> bool {
+        pod.devices.as_ref().is_some_and(|wanted| self.nodes.devices.concerns(wanted))
+    }
 }
 
 impl Trial for Simulation {
@@ -59,10 +68,19 @@ impl Trial for Simulation {
 
     fn move_pod(&mut self, pod: &str, node: Option<&str>) {
         let Some(pod) = self.pods.get(pod) else { return };
-        match node {
-            Some(node) => self.nodes.place(pod, node),
-            None => drop(self.nodes.take_away(&pod.uid)),
+        let Some(node) = node else {
+            self.nodes.take_away(&pod.uid);
+            return self.nodes.devices.simulate_end(pod);
+        };
+        self.nodes.place(pod, node);
+        let target = self.nodes.get(node).filter(|_| pod.devices.is_some());
+        if let Some(info) = target.map(|state| state.info.clone()) {
+            self.nodes.devices.simulate_start(pod, &info);
         }
+    }
+
+    fn copy_devices(&mut self, model: &str, node: &str) {
+        self.nodes.devices.inventory.copy_node(model, node);
     }
 
     fn copy_pod(&mut self, pod: &str, node: &str) {
@@ -76,6 +94,8 @@ impl Trial for Simulation {
             pod.key.namespace == other.key.namespace
                 && pod.labels == other.labels
                 && pod.claims == other.claims
+                && !self.uses_device_claims(pod)
+                && !self.uses_device_claims(other)
                 && pod.template == other.template
         })
     }
@@ -94,6 +114,7 @@ impl Trial for Simulation {
             let Some(node) = self.nodes.get(name) else { continue };
             let rejection = prepared.iter().find_map(|filter| match filter(node) {
                 Verdict::Fits => None,
+                Verdict::Error(reason) => Some(vec![reason]),
                 Verdict::Unschedulable(reasons) | Verdict::Unresolvable(reasons) => Some(reasons),
             });
             match rejection {

@@ -11,13 +11,13 @@ use skiff_proto::resource::{
 use skiff_scheduler::{Config, SchedulerError, run};
 use tokio_util::sync::CancellationToken;
 
-struct Running {
+pub struct Running {
     api: Arc<FakeApi>,
     shutdown: CancellationToken,
     task: tokio::task::JoinHandle<Result<(), SchedulerError>>,
 }
 
-async fn start(api: Arc<FakeApi>) -> Running {
+pub async fn start(api: Arc<FakeApi>) -> Running {
     let shutdown = CancellationToken::new();
     let (sender, ready) = tokio::sync::oneshot::channel();
     let (to, token) = (api.clone(), shutdown.clone());
@@ -30,22 +30,22 @@ async fn start(api: Arc<FakeApi>) -> Running {
 }
 
 impl Running {
-    async fn until(&self, what: &str, holds: impl Fn(&FakeApi) -> bool) {
+    pub async fn until(&self, what: &str, holds: impl Fn(&FakeApi) -> bool) {
         self.api.until(what, holds).await;
     }
 
-    async fn stop(self) {
+    pub async fn stop(self) {
         self.shutdown.cancel();
         self.task.await.expect("does not panic").expect("ends well");
     }
 }
 
-fn pod(api: &FakeApi, name: &str) -> Value {
+pub fn pod(api: &FakeApi, name: &str) -> Value {
     let named = |pod: &Value| pod["metadata"]["name"] == name;
     api.all(&PODS).into_iter().find(named).unwrap_or_default()
 }
 
-fn on(api: &FakeApi, name: &str) -> String {
+pub fn on(api: &FakeApi, name: &str) -> String {
     pod(api, name)["spec"]["nodeName"].as_str().unwrap_or_default().to_owned()
 }
 
@@ -53,14 +53,14 @@ fn told(api: &FakeApi, reason: &str, message: &str) -> bool {
     api.all(&EVENTS).iter().any(|e| e["reason"] == reason && e["message"] == message)
 }
 
-fn node_json(name: &str, cpu: &str) -> Value {
+pub fn node_json(name: &str, cpu: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Node", "metadata": {"name": name},
         "status": {"allocatable": {"cpu": cpu, "memory": "8Gi", "pods": "110"}},
     })
 }
 
-fn pod_json(name: &str, cpu: &str, priority: i32) -> Value {
+pub fn pod_json(name: &str, cpu: &str, priority: i32) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": name, "namespace": "default", "uid": format!("uid-{name}")},

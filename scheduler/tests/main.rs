@@ -1,5 +1,6 @@
 //! The scheduler: its plugins, its state and its driver.
 
+mod devices;
 mod driver;
 mod fixture;
 mod lifecycle;

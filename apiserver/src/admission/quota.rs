@@ -16,8 +16,11 @@ use serde_json::{Value, json};
 use skiff_kinds::KindRef;
 use skiff_proto::Status;
 use skiff_proto::model::ResourceQuota;
-use skiff_proto::quota::{Amounts, Charge, add, counted};
-use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCE_QUOTAS, SERVICES};
+use skiff_proto::model::device::DeviceClass;
+use skiff_proto::quota::{Amounts, Charge, add, all_counted};
+use skiff_proto::resource::{
+    DEVICE_CLASSES, PERSISTENT_VOLUME_CLAIMS, PODS, RESOURCE_CLAIMS, RESOURCE_QUOTAS, SERVICES,
+};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::meta;
@@ -89,7 +92,10 @@ impl Quota {
             return Ok(Charged::default());
         }
         let now = SystemTime::now();
-        let charge = Charge::of(kind.resource(), new, now);
+        let mut charge = Charge::of(kind.resource(), new, now);
+        if kind.is(&RESOURCE_CLAIMS) {
+            Box::pin(self.add_extended_resources(&mut charge, namespace, new)).await?;
+        }
         let before = old.map(|old| Charge::of(kind.resource(), old, now));
         // An object that enters a quota's scope is charged in full, like a new one.
         let increase_for = |quota: &ResourceQuota| match &before {
@@ -120,6 +126,25 @@ impl Quota {
             }
         }
         Ok(charged)
+    }
+
+    async fn add_extended_resources(
+        &self,
+        charge: &mut Charge,
+        namespace: &str,
+        claim: &Value,
+    ) -> Result<(), Status> {
+        let cache = self.storage.hub().cache(&self.storage.kind(&DEVICE_CLASSES)?).await?;
+        self.storage.hub().fresh().await?;
+        let mut classes = Vec::new();
+        cache.visit("", |class| classes.extend(class.object.parse::<DeviceClass>()));
+        let owner = match claim["metadata"]["ownerReferences"][0]["name"].as_str() {
+            Some(name) => self.storage.lookup(&PODS, namespace, name).await?,
+            None => None,
+        };
+        let owner = owner.and_then(|pod| pod.object.parse().ok());
+        charge.add_extended_resources(claim, &classes, owner.as_ref());
+        Ok(())
     }
 }
 
@@ -161,7 +186,8 @@ fn used_with(
     new: bool,
 ) -> Result<Option<Amounts>, String> {
     let (name, hard, used) = (&quota.metadata.name, &quota.status.hard, &quota.status.used);
-    let concerned = hard.keys().map(String::as_str).filter(|name| counted(name) == resource);
+    let concerned =
+        hard.keys().map(String::as_str).filter(|name| all_counted(name).any(|one| one == resource));
     let concerned: BTreeSet<&str> = concerned.collect();
     if concerned.is_empty() || !charge.in_scope(&quota.spec) {
         return Ok(None);

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use skiff_apiserver::authn::User;
-use skiff_client::{ListOptions, Patch, Target, WriteOptions};
+use skiff_client::{DeleteOptions, ListOptions, Patch, Target, WriteOptions};
 use skiff_kinds::builtin::resource::{RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES};
-use skiff_proto::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, NAMESPACES};
+use skiff_proto::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, NAMESPACES, PODS};
 use skiff_proto::{FieldSelector, Timestamp};
 
-use crate::support::{Server, one, value};
+use crate::support::{Server, one, pod, value};
 
 const DRIVER: &str = "gpu.example.com";
 
@@ -179,4 +179,72 @@ async fn each_part_of_a_claims_status_needs_its_own_permission() {
 
     let node = server.core.as_user(User::new("system:node:a", &["system:nodes"]));
     assert_eq!(node.get(&one(&RESOURCE_CLAIMS, "c")).await.unwrap_err().code, 403);
+}
+
+#[tokio::test]
+async fn a_node_reaches_only_its_own_slices_and_the_claims_of_its_pods() {
+    let server = Server::start().await;
+    let node = server.core.as_user(User::new("system:node:n1", &["system:nodes"]));
+    let (slices, options) = (Target::all(&RESOURCE_SLICES, ""), WriteOptions::default());
+    let body = |name: &str| Bytes::from(slice(name, json!([{"name": "a"}])).to_string());
+    node.create(&slices, body("n1"), &options).await.unwrap();
+    assert_eq!(node.create(&slices, body("n2"), &options).await.unwrap_err().code, 403);
+    server.create(&RESOURCE_SLICES, "", slice("n2", json!([{"name": "a"}]))).await.unwrap();
+    node.get(&Target::one(&RESOURCE_SLICES, "", "n1")).await.unwrap();
+    assert_eq!(node.get(&Target::one(&RESOURCE_SLICES, "", "n2")).await.unwrap_err().code, 403);
+    for (selector, deleted) in
+        [("", None), ("spec.nodeName=n2", None), ("spec.nodeName=n1", Some(1))]
+    {
+        let list = ListOptions {
+            fields: FieldSelector::parse(selector).unwrap(),
+            ..ListOptions::default()
+        };
+        let result = node.delete_collection(&slices, &list, &DeleteOptions::default()).await;
+        assert_eq!(result.ok().map(|slices| slices.len()), deleted, "{selector}");
+    }
+
+    for name in ["named", "generated", "other"] {
+        server
+            .create(&RESOURCE_CLAIMS, "default", claim(name, json!({"deviceClassName": "gpu"})))
+            .await
+            .unwrap();
+    }
+    let readable = async || {
+        let mut names = Vec::new();
+        for name in ["named", "generated", "other"] {
+            names.extend(node.get(&one(&RESOURCE_CLAIMS, name)).await.ok().map(|_| name));
+        }
+        names
+    };
+    let mut web = pod("web");
+    web["spec"]["resourceClaims"] = json!([{"name": "a", "resourceClaimName": "named"}, {"name": "b", "resourceClaimTemplateName": "t"}]);
+    server.create(&PODS, "default", web).await.unwrap();
+    assert!(readable().await.is_empty());
+    server.bind("web", "n1").await.unwrap();
+    assert_eq!(readable().await, ["named"]);
+    let status = json!({"status": {"resourceClaimStatuses": [{"name": "b", "resourceClaimName": "generated"}]}});
+    server.merge(&one(&PODS, "web").subresource("status"), status).await.unwrap();
+    assert_eq!(readable().await, ["named", "generated"]);
+}
+
+#[tokio::test]
+async fn a_pods_status_keeps_its_extended_claim_and_the_health_of_its_devices() {
+    let server = Server::start().await;
+    let mut web = pod("web");
+    let container = web["spec"]["containers"][0]["name"].clone();
+    web["spec"]["containers"][0]["resources"] = json!({"limits": {"a.test/gpu": "1"}});
+    server.create(&PODS, "default", web).await.unwrap();
+    let mapping =
+        json!({"containerName": container, "resourceName": "a.test/gpu", "requestName": "r"});
+    let mut claim = json!({"resourceClaimName": "c", "requestMappings": [mapping]});
+    let health = json!([{"name": "claim:gpu", "resources": [{"resourceID": "a", "health": "Unhealthy", "message": "hot"}]}]);
+    let target = one(&PODS, "web").subresource("status");
+    let status = json!({"extendedResourceClaimStatus": claim, "containerStatuses": [{"name": container, "allocatedResourcesStatus": health}]});
+    let stored = value(&server.merge(&target, json!({"status": status})).await.unwrap());
+    assert_eq!(stored["status"]["extendedResourceClaimStatus"], claim);
+    assert_eq!(stored["status"]["containerStatuses"][0]["allocatedResourcesStatus"], health);
+    claim["requestMappings"][0]["resourceName"] = json!("a.test/other");
+    let refused =
+        server.merge(&target, json!({"status": {"extendedResourceClaimStatus": claim}})).await;
+    assert_eq!(refused.unwrap_err().code, 422);
 }

@@ -437,3 +437,35 @@ async fn an_update_with_resource_version_zero_is_unconditional() {
     let patch = json!({"metadata": {"resourceVersion": "0", "labels": {"a": "b"}}});
     assert!(server.merge(&target, patch).await.unwrap().labels().contains_key("a"));
 }
+
+#[tokio::test]
+async fn a_volume_may_replace_a_beta_label_in_its_node_affinity() {
+    let server = Server::start().await;
+    let (beta, current) = ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone");
+    let affinity = |key: &str, zone: &str| {
+        let term = json!({"matchExpressions": [{"key": key, "operator": "In", "values": [zone]}]});
+        json!({"required": {"nodeSelectorTerms": [term]}})
+    };
+    let spec = json!({"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+        "local": {"path": "/data"}, "nodeAffinity": affinity(beta, "a")});
+    server
+        .create(&PERSISTENT_VOLUMES, "", json!({"metadata": {"name": "v"}, "spec": spec}))
+        .await
+        .unwrap();
+    let target = Target::one(&PERSISTENT_VOLUMES, "", "v");
+    for (key, zone, is_allowed) in [(current, "b", false), (current, "a", true), (beta, "a", false)]
+    {
+        let changed =
+            server.merge(&target, json!({"spec": {"nodeAffinity": affinity(key, zone)}})).await;
+        assert_eq!(changed.is_ok(), is_allowed, "{key}={zone}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_status_without_allocatable_resources_gets_its_capacity() {
+    let server = Server::start().await;
+    server.create(&NODES, "", json!({"metadata": {"name": "n1"}})).await.unwrap();
+    let target = Target::one(&NODES, "", "n1").subresource("status");
+    let node = server.merge(&target, json!({"status": {"capacity": {"pods": "5"}}})).await.unwrap();
+    assert_eq!(value(&node)["status"]["allocatable"], json!({"pods": "5"}));
+}

@@ -2,6 +2,7 @@
 
 pub mod acme;
 pub mod csi;
+pub mod devices;
 pub mod endpoints;
 mod expectations;
 pub mod job;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use skiff_client::Api;
 use skiff_client::cache::{Builder, Entry};
 use skiff_proto::model::acme::CHALLENGES_NAMESPACE;
+use skiff_proto::model::device::ResourceClaim;
 use skiff_proto::model::gateway::{Gateway, GatewayClass, ListenerSet};
 use skiff_proto::model::{
     ApiService, ConfigMap, CsiDriver, CsiNode, HorizontalPodAutoscaler, IngressClass, Lease,
@@ -123,6 +125,12 @@ caches! {
         Store::new(&resource::LISTENER_SETS, typed, no_terms).only(Builder::optional).on_demand();
     gateway_classes: GatewayClass =
         Store::new(&resource::GATEWAY_CLASSES, typed, no_terms).on_demand();
+    device_claims: ResourceClaim =
+        Store::new(&resource::RESOURCE_CLAIMS, typed, devices::claim_terms).on_demand();
+    claim_templates: Unread =
+        Store::new(&resource::RESOURCE_CLAIM_TEMPLATES, unread, no_terms).on_demand();
+    device_slices: devices::SliceView =
+        Store::new(&resource::RESOURCE_SLICES, devices::slice, devices::slice_terms).on_demand();
     ingresses: acme::Source = Store::new(&resource::INGRESSES, ingress, acme::terms).on_demand();
     ingress_classes: IngressClass =
         Store::new(&resource::INGRESS_CLASSES, typed, no_terms).on_demand();
@@ -225,6 +233,21 @@ pub mod term {
     /// Pods that use a claim.
     pub fn claim(namespace: &str, name: &str) -> String {
         format!("claim/{namespace}/{name}")
+    }
+
+    /// Pods that use a resource claim.
+    pub fn device_claim(namespace: &str, name: &str) -> String {
+        format!("device-claim/{namespace}/{name}")
+    }
+
+    /// Pods that wait for a resource claim from this template.
+    pub fn claim_template(namespace: &str, name: &str) -> String {
+        format!("claim-template/{namespace}/{name}")
+    }
+
+    /// The slices of a pool, and the resource claims that have devices of it.
+    pub fn pool(driver: &str, name: &str) -> String {
+        format!("pool/{driver}/{name}")
     }
 
     /// Pods that have succeeded or failed, and are not being deleted.
@@ -451,6 +474,12 @@ fn pod_terms(pod: &Pod) -> Vec<String> {
     }
     let namespace = pod.object.namespace();
     terms.extend(pod.value.claims.iter().map(|claim| term::claim(namespace, claim)));
+    if let Some(claims) = &pod.value.device_claims {
+        terms.extend(claims.names.iter().map(|name| term::device_claim(namespace, name)));
+        terms.extend(
+            claims.awaited_templates.iter().map(|name| term::claim_template(namespace, name)),
+        );
+    }
     terms.extend(pod.object.labels().iter().map(|(k, v)| term::label(namespace, k, v)));
     terms
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use skiff_client::cache::Entry;
 use skiff_kit::intern::Interner;
+use skiff_proto::device_claims::{ClaimName, claims_of};
 use skiff_proto::model::{
     PodOutline, PodOutlineMeta, PodOutlineSpec, PodStatus, Toleration, VolumeOutline,
 };
@@ -39,8 +40,17 @@ pub struct PodView {
     pub is_disruption_target: bool,
     /// The claims of its volumes, those that are made for it as well.
     pub claims: Box<[Box<str>]>,
+    pub device_claims: Option<Box<DeviceClaims>>,
     /// Of the pods of Jobs alone.
     pub job: Option<Box<Facts>>,
+}
+
+/// What a pod with resource claims refers to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeviceClaims {
+    pub names: Vec<String>,
+    /// The templates of the claims that are still to be created.
+    pub awaited_templates: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -75,7 +85,20 @@ pub fn view(object: &Arc<Object>) -> Result<PodView, serde_json::Error> {
     let PodOutlineMeta { annotations, deletion_grace_period_seconds } = &outline.metadata;
     let job = Facts::of(object, annotations, *deletion_grace_period_seconds, &outline.status);
     let claims = claims(object.name(), &outline.spec.volumes);
-    Ok(PodView { job, claims, ..view_of(outline) })
+    let device_claims = device_claims(&outline);
+    Ok(PodView { job, claims, device_claims, ..view_of(outline) })
+}
+
+fn device_claims(pod: &PodOutline) -> Option<Box<DeviceClaims>> {
+    let (entries, status) = (&pod.spec.resource_claims, &pod.status);
+    claims_of(entries, status).next()?;
+    let awaited = entries.iter().filter(|entry| ClaimName::of(entry, status) == ClaimName::Awaited);
+    Some(Box::new(DeviceClaims {
+        names: claims_of(entries, status).filter_map(ClaimName::get).map(str::to_owned).collect(),
+        awaited_templates: awaited
+            .map(|entry| entry.resource_claim_template_name.clone())
+            .collect(),
+    }))
 }
 
 fn claims(pod: &str, volumes: &[VolumeOutline]) -> Box<[Box<str>]> {
@@ -142,6 +165,7 @@ fn view_of(outline: PodOutline) -> PodView {
             .iter()
             .any(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True"),
         claims: Box::default(),
+        device_claims: None,
         job: None,
     };
     view.ports.shrink_to_fit();

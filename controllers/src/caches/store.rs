@@ -76,6 +76,13 @@ impl<T: Send + Sync + 'static> Store<T> {
         self.cache.get().is_some_and(|cache| cache.is_synced())
     }
 
+    /// Starts the watch of an `on_demand` store, and returns once it has listed all objects.
+    pub async fn demand_synced(self: &Arc<Self>) {
+        if !self.demand() {
+            self.synced().await;
+        }
+    }
+
     /// Called on every change after the index has it; one that panics keeps no other from being
     /// called. Subscribe before `start`.
     pub fn subscribe(&self, handler: impl Fn(&Change<'_, T>) + Send + Sync + 'static) {

@@ -15,8 +15,9 @@ use skiff_kit::clock::sleep_or_forever;
 use skiff_kit::panics;
 use skiff_proto::model::Node;
 use skiff_proto::resource::{
-    CONFIG_MAPS, CSI_NODES, DAEMON_SETS, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES, POD_DISRUPTION_BUDGETS, PODS, STORAGE_CLASSES,
+    CONFIG_MAPS, CSI_NODES, DAEMON_SETS, DEVICE_CLASSES, NAMESPACES, NODES,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, POD_DISRUPTION_BUDGETS, PODS, RESOURCE_CLAIMS,
+    RESOURCE_SLICES, STORAGE_CLASSES,
 };
 use skiff_proto::trial::Simulator;
 use skiff_proto::{FieldSelector, Object};
@@ -160,6 +161,13 @@ impl Driver {
         ] {
             objects.extend(self.writer.list(&Target::all(&resource, "")).await?);
         }
+        let classes = self.writer.list(&Target::all(&DEVICE_CLASSES, "")).await?;
+        if !classes.is_empty() {
+            for resource in [RESOURCE_SLICES, RESOURCE_CLAIMS] {
+                objects.extend(self.writer.list(&Target::all(&resource, "")).await?);
+            }
+        }
+        objects.extend(classes);
         let mut plan = self.planner.plan(&objects, self.started.elapsed(), SystemTime::now());
         for action in plan.actions {
             // No action depends on another, so one that keeps failing blocks no other.

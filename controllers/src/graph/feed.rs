@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -64,6 +64,8 @@ pub struct Feed {
     pub namespaces: Arc<Queue<ObjectKey>>,
     /// Namespaces where something has gone, for their quotas.
     pub relieved: Arc<Queue<ObjectKey>>,
+    /// Called whenever a ResourceClaim is seen, so that no other watch must run while there is none.
+    on_device_claim: OnceLock<Box<dyn Fn() + Send + Sync>>,
     table: Mutex<Table>,
     definitions: Mutex<Definitions>,
     /// A definition came, went or changed.
@@ -95,11 +97,17 @@ impl Feed {
             suspects: Queue::by_tenant(|suspect: &Suspect| suspect.namespace.as_str()),
             namespaces: Queue::new(),
             relieved: Queue::new(),
+            on_device_claim: OnceLock::new(),
             table: Mutex::default(),
             definitions: Mutex::default(),
             redefined: Notify::new(),
             unsynced: watch::Sender::new(0),
         })
+    }
+
+    /// Only the first call has an effect.
+    pub fn on_device_claim(&self, call: impl Fn() + Send + Sync + 'static) {
+        self.on_device_claim.get_or_init(|| Box::new(call));
     }
 
     pub fn graph(&self) -> MutexGuard<'_, Graph> {
@@ -258,6 +266,11 @@ impl Feed {
     fn upsert(&self, resource: usize, object: &Object) {
         self.guarded(resource, object.key(), || {
             self.note(resource, |definitions| definitions.put(object));
+            if let Some(call) =
+                self.on_device_claim.get().filter(|_| object.index.kind == "ResourceClaim")
+            {
+                call();
+            }
             let effects = self.graph().upsert(object.uid(), Node::of(resource, object));
             self.wake(effects);
         });

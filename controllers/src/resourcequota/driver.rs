@@ -15,7 +15,7 @@ use skiff_proto::quota::Charge;
 use skiff_proto::{Object, ObjectKey, resource};
 
 use super::plan::{self, Charges};
-use crate::caches::pod::{Phase, PodView};
+use crate::caches::pod::{Phase, PodView, controller_key};
 use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::graph::Feed;
@@ -106,9 +106,22 @@ impl QuotaController {
         let objects = self.writer.list(&Target::all(&resource, namespace)).await?;
         let now = SystemTime::now();
         let mut found = Vec::with_capacity(objects.len());
+        let are_device_claims = resource == resource::RESOURCE_CLAIMS && !objects.is_empty();
+        let mut classes = Vec::new();
+        if are_device_claims {
+            let listed = self.writer.list(&Target::all(&resource::DEVICE_CLASSES, "")).await?;
+            classes.extend(listed.iter().filter_map(|class| class.parse().ok()));
+        }
         for object in objects {
             let value: Value = parse(&resource, &object)?;
-            found.push(Charge::of(&resource, &value, now));
+            let mut charge = Charge::of(&resource, &value, now);
+            if are_device_claims {
+                let owner =
+                    controller_key(&object, "Pod").and_then(|key| self.caches.pods.get(&key));
+                let owner = owner.and_then(|pod| pod.object.parse().ok());
+                charge.add_extended_resources(&value, &classes, owner.as_ref());
+            }
+            found.push(charge);
         }
         Ok(found)
     }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_proto::Quantity;
 use skiff_proto::model::{ResourceQuota, ResourceQuotaStatus};
-use skiff_proto::quota::{Amounts, Charge, add, counted};
+use skiff_proto::quota::{Amounts, Charge, add, all_counted};
 
 /// By the resource that is counted: `pods`, `deployments.apps`.
 pub type Charges = BTreeMap<String, Vec<Charge>>;
 
 /// The resources whose objects must be looked at.
 pub fn wanted<'a>(quotas: impl Iterator<Item = &'a ResourceQuota>) -> BTreeSet<&'a str> {
-    quotas.flat_map(|quota| quota.spec.hard.keys()).map(|name| counted(name)).collect()
+    quotas.flat_map(|quota| quota.spec.hard.keys()).flat_map(|name| all_counted(name)).collect()
 }
 
 pub fn status(quota: &ResourceQuota, charges: &Charges) -> ResourceQuotaStatus {
@@ -36,7 +36,8 @@ pub fn keep_uncounted(
     quota: &ResourceQuota,
     uncounted: &BTreeSet<&str>,
 ) {
-    for name in quota.spec.hard.keys().filter(|name| uncounted.contains(counted(name))) {
+    let is_uncounted = |name: &&String| all_counted(name).any(|kind| uncounted.contains(kind));
+    for name in quota.spec.hard.keys().filter(is_uncounted) {
         match quota.status.used.get(name) {
             Some(earlier) => status.used.insert(name.clone(), earlier.clone()),
             None => status.used.remove(name),

@@ -7,6 +7,7 @@ use tonic::Status;
 
 use super::api;
 use crate::device::Devices;
+use crate::device_claims::{DeviceClaims, Record};
 use crate::host::rpc_server::{Call, Reply, unary};
 use crate::pod::plan::is_sidecar;
 use crate::worker::Workers;
@@ -14,6 +15,7 @@ use crate::worker::Workers;
 pub struct PodResources {
     pub workers: Arc<Workers>,
     pub devices: Arc<Devices>,
+    pub device_claims: Arc<DeviceClaims>,
 }
 
 impl PodResources {
@@ -55,6 +57,12 @@ impl PodResources {
                 api::ContainerDevices {
                     name: container.name.clone(),
                     devices: devices.into_iter().map(device).collect(),
+                    claims: self
+                        .device_claims
+                        .of_container(&pod, container)
+                        .iter()
+                        .map(claim)
+                        .collect(),
                 }
             });
             pod_resources.push(api::PodResources {
@@ -74,4 +82,23 @@ impl PodResources {
 
 fn device((resource_name, ids): (String, impl IntoIterator<Item = String>)) -> api::Devices {
     api::Devices { resource_name, device_ids: Vec::from_iter(ids) }
+}
+
+fn claim(record: &Record) -> api::Claim {
+    let devices = record.devices("").map(|(driver, device)| api::ClaimDevice {
+        cdi_devices: device
+            .cdi_devices
+            .iter()
+            .map(|name| api::CdiDevice { name: name.clone() })
+            .collect(),
+        driver_name: driver.to_owned(),
+        pool_name: device.pool.clone(),
+        device_name: device.name.clone(),
+        share_id: Some(device.share_id.clone()).filter(|id| !id.is_empty()),
+    });
+    api::Claim {
+        claim_name: record.name.clone(),
+        claim_namespace: record.namespace.clone(),
+        devices: devices.collect(),
+    }
 }

@@ -4,7 +4,7 @@
 //! A pod gets its devices at admission and keeps them until it ends. If a plugin is away at that
 //! time, as it is after every restart, the pod is admitted and its containers wait for the plugin.
 
-mod checkpoint;
+pub(crate) mod checkpoint;
 mod container;
 mod plan;
 mod plugin;
@@ -284,6 +284,14 @@ impl Devices {
             resource,
             count: usize::try_from(quantity.value()).unwrap_or(0),
         });
+        // The scheduler has provided these through a resource claim.
+        let claimed = pod
+            .status
+            .extended_resource_claim_status
+            .iter()
+            .flat_map(|claim| &claim.request_mappings);
+        let requests =
+            requests.filter(|r| !claimed.clone().any(|to| to.resource_name == r.resource));
         requests.filter(|r| r.count > 0 && state.resources.contains_key(r.resource)).collect()
     }
 

@@ -28,7 +28,7 @@ use skiff_proto::model::CsiDriver;
 use skiff_proto::resource;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -36,7 +36,8 @@ use super::csi_node;
 use super::object_watch::ObjectWatch;
 use crate::config::{Config, UPSTREAM_ROOT_DIR};
 use crate::device::Devices;
-use crate::host::rpc::{DriverError, call, connect};
+use crate::device_claims::{ClaimError, Drivers};
+use crate::host::rpc::{DriverError, call, call_within, connect};
 use crate::volume::csi::{CsiDrivers, Driver, is_name};
 
 /// A socket is there a moment before somebody answers at it.
@@ -44,6 +45,8 @@ const FIRST_RETRY: Duration = Duration::from_millis(50);
 const LAST_RETRY: Duration = Duration::from_secs(30);
 /// One that nobody answers at for so long was left behind: it is asked again when it changes.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// Short, because a plugin that hangs delays the registration of the others.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum RegistrationError {
@@ -51,6 +54,8 @@ enum RegistrationError {
     Driver(#[from] DriverError),
     #[error(transparent)]
     Device(#[from] crate::device::DeviceError),
+    #[error(transparent)]
+    Dra(#[from] ClaimError),
     #[error("no handler registered for plugin type: {0}")]
     Type(String),
     #[error("{0:?} is not a valid CSI driver name")]
@@ -71,8 +76,16 @@ type Identity = (u64, i64, i64);
 struct Socket {
     identity: Identity,
     driver: Option<String>,
+    /// Dropping it unregisters the DRA driver of this socket.
+    dra_driver: Option<DropGuard>,
     since: Instant,
     retry: Option<(Instant, Duration)>,
+}
+
+enum Registered {
+    CsiDriver(String),
+    DraDriver(DropGuard),
+    DevicePlugin,
 }
 
 pub fn registry(root: &Path) -> PathBuf {
@@ -85,6 +98,7 @@ pub struct PluginWatcher {
     pub config: Arc<Config>,
     pub devices: Arc<Devices>,
     pub csi_drivers: Arc<CsiDrivers>,
+    pub dra_drivers: Arc<Drivers>,
     pub shutdown: CancellationToken,
 }
 
@@ -198,13 +212,17 @@ impl PluginWatcher {
             let socket = sockets.entry(path.clone()).or_insert_with(|| Socket {
                 identity,
                 driver: None,
+                dra_driver: None,
                 since: now,
                 retry: Some((now, FIRST_RETRY)),
             });
             let Some((_, pause)) = socket.retry.filter(|(at, _)| *at <= now) else { continue };
             match self.register(&path).await {
-                Ok(None) => socket.retry = None,
-                Ok(Some(name)) => {
+                Ok(Registered::DevicePlugin) => socket.retry = None,
+                Ok(Registered::DraDriver(guard)) => {
+                    (socket.dra_driver, socket.retry) = (Some(guard), None)
+                }
+                Ok(Registered::CsiDriver(name)) => {
                     tracing::info!(driver = name, "CSI driver registered");
                     (socket.driver, socket.retry) = (Some(name), None);
                     self.csi_drivers.wake();
@@ -251,17 +269,17 @@ impl PluginWatcher {
         }
     }
 
-    /// Returns the driver's name, or `None` for a device plugin.
-    async fn register(&self, path: &Path) -> Result<Option<String>, RegistrationError> {
+    async fn register(&self, path: &Path) -> Result<Registered, RegistrationError> {
         let channel = connect(path).await?;
         let mut registration = RegistrationClient::new(channel.clone());
-        let info = match call(registration.get_info(InfoRequest {})).await {
-            Err(DriverError::Call(status)) if status.code() == Code::Unimplemented => {
-                let driver = itself(path, channel).await?;
-                return self.take(driver).await.map(Some);
-            }
-            info => info?,
-        };
+        let info =
+            match call_within(REGISTRATION_TIMEOUT, registration.get_info(InfoRequest {})).await {
+                Err(DriverError::Call(status)) if status.code() == Code::Unimplemented => {
+                    let driver = itself(path, channel).await?;
+                    return self.take(driver).await.map(Registered::CsiDriver);
+                }
+                info => info?,
+            };
         let taken = if info.r#type == "DevicePlugin" {
             let socket = endpoint(&self.config, path, &info);
             let registered = crate::device::register(
@@ -271,10 +289,19 @@ impl PluginWatcher {
                 &info.supported_versions,
                 &socket,
             );
-            registered.await.map(|()| None).map_err(Into::into)
+            registered.await.map(|()| Registered::DevicePlugin).map_err(Into::into)
+        } else if info.r#type == "DRAPlugin" {
+            let socket = endpoint(&self.config, path, &info);
+            let registered =
+                self.dra_drivers.register(&info.name, &info.supported_versions, socket);
+            match &registered {
+                Ok(_) => tracing::info!(driver = info.name, "DRA driver registered"),
+                Err(why) => tracing::warn!(driver = info.name, "rejected a DRA driver: {why}"),
+            }
+            registered.map(Registered::DraDriver).map_err(Into::into)
         } else {
             match named(&self.config, path, info).await {
-                Ok(driver) => self.take(driver).await.map(Some),
+                Ok(driver) => self.take(driver).await.map(Registered::CsiDriver),
                 Err(why) => Err(why),
             }
         };
@@ -282,7 +309,7 @@ impl PluginWatcher {
             plugin_registered: taken.is_ok(),
             error: taken.as_ref().err().map(ToString::to_string).unwrap_or_default(),
         };
-        call(registration.notify_registration_status(status)).await?;
+        call_within(REGISTRATION_TIMEOUT, registration.notify_registration_status(status)).await?;
         taken
     }
 

@@ -82,14 +82,11 @@ fn first(asked: &[(bool, &'static str, &'static str)]) -> Result<(), Unsupported
 /// Why the pod gets no sandbox.
 pub fn of_sandbox(pod: &Pod) -> Result<(), Unsupported> {
     let spec = &pod.spec;
-    first(&[
-        (!spec.resource_claims.is_empty(), "resourceClaims", "resource claims"),
-        (
-            spec.host_users == Some(false) && (spec.host_network || spec.host_pid || spec.host_ipc),
-            "hostUsers: false",
-            "host namespaces together with a user namespace",
-        ),
-    ])
+    first(&[(
+        spec.host_users == Some(false) && (spec.host_network || spec.host_pid || spec.host_ipc),
+        "hostUsers: false",
+        "host namespaces together with a user namespace",
+    )])
 }
 
 /// True if the container requests an SELinux label. Many charts send empty options.
@@ -102,14 +99,11 @@ pub fn has_se_linux_options(pod: &Pod, container: &Container) -> bool {
 
 /// Why the container is not configured.
 pub fn of_container(pod: &Pod, container: &Container) -> Result<(), Unsupported> {
-    first(&[
-        (!container.resources.claims.is_empty(), "resources.claims", "resource claims"),
-        (
-            pod.spec.host_users == Some(false) && !container.volume_devices.is_empty(),
-            "volumeDevices",
-            "block volumes in a user namespace",
-        ),
-    ])
+    first(&[(
+        pod.spec.host_users == Some(false) && !container.volume_devices.is_empty(),
+        "volumeDevices",
+        "block volumes in a user namespace",
+    )])
 }
 
 #[cfg(test)]
@@ -205,10 +199,6 @@ mod tests {
                 "hostUsers: false: host namespaces together with a user namespace are not supported by this node",
             ),
         );
-        check(
-            json!({"resourceClaims": [{"name": "gpu"}]}),
-            Err("resourceClaims: resource claims are not supported by this node"),
-        );
     }
 
     #[test]
@@ -224,10 +214,6 @@ mod tests {
             assert_eq!(has_se_linux_options(&pod, &pod.spec.containers[0]), is_set);
             check(container, "");
         }
-        check(
-            json!({"name": "c", "resources": {"claims": [{"name": "gpu"}]}}),
-            "resources.claims: resource claims are not supported by this node",
-        );
         check(json!({"name": "c", "securityContext": {"procMount": "Unmasked"}}), "");
     }
 }

@@ -29,6 +29,8 @@ pub struct Input<'a> {
     pub desired: &'a Pod,
     /// The reported phase is Succeeded or Failed.
     pub finished: bool,
+    /// The pod has finished, and that is reported once its resource claims are unprepared.
+    pub awaits_unprepare: bool,
     /// The final status is on the node's disk, and the pod's release has begun.
     pub has_exit_record: bool,
     pub admission: AdmissionStage,
@@ -80,6 +82,7 @@ pub enum Step {
     WatchReferences,
     RefreshVolumes,
     ReportStatus,
+    UnprepareClaims,
     /// For a finished pod that keeps its containers.
     ReleaseVolumes,
     /// Ends the plan. Frees all that a finished pod holds, except its logs and its exit record.
@@ -115,6 +118,7 @@ impl Step {
                 | Self::ReserveResize
                 | Self::RefreshVolumes
                 | Self::ReportStatus
+                | Self::UnprepareClaims
         )
     }
 }
@@ -164,6 +168,9 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
     let starts = actions.iter().any(|action| matches!(action, Action::Start { .. }));
     if !starts || status_delay(pod, containers, now).is_none() {
         steps.push(Step::ReportStatus);
+    }
+    if input.awaits_unprepare && !runs {
+        steps.push(Step::UnprepareClaims);
     }
     if input.finished && actions.is_empty() && !keeps_containers(input) {
         steps.push(Step::Release);

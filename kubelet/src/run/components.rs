@@ -18,6 +18,7 @@ use crate::backup::waiting_pods::WaitingPods;
 use crate::config::Config;
 use crate::config::eviction::Resources;
 use crate::device::Devices;
+use crate::device_claims::DeviceClaims;
 use crate::eviction::driver::EvictionDeps;
 use crate::host::capacity::{Machine, NodeSize};
 use crate::host::cgroup::Cgroups;
@@ -79,6 +80,7 @@ pub fn build(
     let objects = Arc::new(Objects::new(api.clone(), shutdown.clone()));
     let tokens = Arc::new(Tokens::new(api.clone()));
     let devices = Arc::new(Devices::restore(&config.root_dir));
+    let device_claims = Arc::new(DeviceClaims::restore(api.clone(), &config.root_dir));
     let image_gc = Arc::new(ImageGc::new(runtime.clone(), config.clone(), recorder.clone()));
     let holds =
         Arc::new(Holds::new(runtime.clone(), config.clone(), recorder.clone(), shutdown.clone()));
@@ -120,7 +122,7 @@ pub fn build(
     let containers = Arc::new(with_clones!(ContainerDeps {
         runtime, config, recorder, starts, holds;
         configurer: with_clones!(Configurer {
-            runtime, config, recorder, objects, services, devices, node_memory_bytes
+            runtime, config, recorder, objects, services, devices, device_claims, node_memory_bytes
         }),
         probes: Arc::new(with_clones!(ProbeDeps {
             runtime, recorder, probes;
@@ -140,7 +142,8 @@ pub fn build(
         allocation,
         sandbox,
         containers,
-        volumes
+        volumes,
+        device_claims
     });
     let workers = Workers::new(Arc::new(deps), shutdown.clone());
 
@@ -179,12 +182,15 @@ pub fn build(
             api, config, recorder, static_pods, workers, shutdown;
             orphans: Arc::new(with_clones!(Orphans {
                 runtime, network, config, cgroups, devices, volumes_in_use, attached_volumes,
-                csi_drivers, logs
+                csi_drivers, logs, device_claims
             }))
         }),
         local_volumes: with_clones!(LocalVolumes {
             api, config, recorder, volumes_in_use, own_volumes, trash, shutdown
         }),
-        plugins: with_clones!(PluginWatcher { api, config, devices, csi_drivers, shutdown })
+        plugins: with_clones!(PluginWatcher {
+            api, config, devices, csi_drivers, shutdown;
+            dra_drivers: device_claims.drivers.clone()
+        })
     })
 }

@@ -1,5 +1,6 @@
-//! Runs the actions on the sandbox and the containers. Stops and removals go first. Then the
-//! sandbox is created while volumes and images are prepared. Then containers start in order.
+//! Runs the actions on the sandbox and the containers. Stops and removals go first. Then
+//! resource claims are prepared, and the sandbox is created while volumes and images are prepared.
+//! Then containers start in order.
 //!
 //! Large futures are boxed, because most pods of a burst only wait for their turn.
 
@@ -113,6 +114,9 @@ impl Worker {
             }
         }
         if new_sandbox.is_none() && starts.is_empty() {
+            return Ok(());
+        }
+        if !Box::pin(self.claims(pod).prepare(new_sandbox.is_some())).await? {
             return Ok(());
         }
         let sandbox = async {

@@ -17,6 +17,7 @@ use super::mounts::{Env, MountBuilder, SANDBOX_FILES};
 use super::objects::{Objects, references};
 use crate::config::Config;
 use crate::device::Devices;
+use crate::device_claims::DeviceClaims;
 use crate::host::apparmor;
 use crate::pod::config_error::ContainerConfigError;
 use crate::pod::container::{command_line, merged_env, security};
@@ -46,6 +47,7 @@ pub struct Configurer {
     pub objects: Arc<Objects>,
     pub services: Arc<Cache<Service>>,
     pub devices: Arc<Devices>,
+    pub device_claims: Arc<DeviceClaims>,
     pub node_memory_bytes: i64,
 }
 
@@ -77,6 +79,8 @@ impl Configurer {
         let env = self.environment(pod, container, &facts, volumes.clone()).await?;
         let granted = Box::pin(self.devices.prepare(pod, container, &self.config)).await;
         let granted = granted.map_err(|why| ContainerConfigError::Unavailable(why.into()))?;
+        let claimed = self.device_claims.cdi_devices(pod, container);
+        let claimed = claimed.map_err(|why| ContainerConfigError::Unavailable(why.into()))?;
         // The pod's own variables come last, so they override those of device plugins.
         let env: Env = granted.env.into_iter().chain(env).collect();
         let mut security = security(pod, container, &image.config)?;
@@ -134,7 +138,7 @@ impl Configurer {
             working_dir,
             mounts,
             devices,
-            cdi_devices: granted.cdi_devices,
+            cdi_devices: [granted.cdi_devices, claimed].concat(),
             resources,
             security,
             tty: container.tty,

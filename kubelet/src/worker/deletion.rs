@@ -69,6 +69,10 @@ impl Worker {
         self.containers.prober.stop();
         let observed = self.containers.observe(pod).await?;
         self.sandbox.stop(&observed.sandboxes).await?;
+        if self.deps.device_claims.holds(&self.pod_ref.uid) {
+            self.report_status(pod, &self.containers.list().await?);
+            self.handle.unless_removed(self.claims(pod).unprepare_until_done()).await;
+        }
         self.state().terminated = true;
         // Before the final status, after which a controller may delete the object at once.
         self.deps.volumes.volumes_in_use.mark_stopped(&self.pod_ref.uid);
@@ -84,6 +88,8 @@ impl Worker {
         // First, because after a crash only the pod's directory names its logs.
         let expired = self.deps.sandbox.logs.expire(&self.pod_ref).await;
         self.remove_files(pod).await?;
+        // A force-deleted pod has not waited for its drivers yet.
+        self.claims(pod).unprepare_until_done().await;
         let (operation, what) = ("remove the logs of", self.pod_ref.to_string());
         expired.map_err(|why| SyncError::Files { operation, what, why })
     }

@@ -1,6 +1,7 @@
 //! The errors that interrupt a pod sync. The worker retries all of them.
 
 use super::objects::NotSynced;
+use crate::device_claims::ClaimError;
 use crate::host::cgroup::CgroupError;
 use crate::pod::etc::LongHostname;
 use crate::pod::fields::Unsupported;
@@ -26,6 +27,10 @@ pub enum SyncError {
     Hostname(LongHostname),
     #[error("Failed to create pod sandbox: read runtimeclass {name:?}: {why}")]
     RuntimeClass { name: String, why: String },
+    #[error("Failed to prepare dynamic resources: {0}")]
+    PrepareClaims(ClaimError),
+    #[error("the pod does not end until its devices are released: {0}")]
+    UnprepareClaims(ClaimError),
     #[error(transparent)]
     Volume(VolumeError),
     #[error(transparent)]

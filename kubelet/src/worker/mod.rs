@@ -7,6 +7,7 @@
 
 mod actions;
 mod allocation;
+mod claims;
 mod configure;
 mod containers;
 mod csi;

@@ -285,6 +285,7 @@ fn only_status_changed(old: &Pod, new: &Pod) -> bool {
     let (a, b) = (&old.metadata, &new.metadata);
     old.spec == new.spec
         && of_others(old).eq(of_others(new))
+        && old.status.resource_claim_statuses == new.status.resource_claim_statuses
         && a.labels == b.labels
         && a.annotations == b.annotations
         && a.deletion_timestamp == b.deletion_timestamp

@@ -74,6 +74,7 @@ impl Worker {
         }
         self.sandbox.stop(&observed.sandboxes).await?;
         self.remove_sandboxes(observed).await?;
+        self.claims(pod).unprepare().await?;
         self.volumes.wake_on_driver_change();
         self.remove_files(pod).await?;
         self.deps.forget(&self.pod_ref.uid).await;

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::allocation::{Allocation, AllocationDeps};
+use super::claims::Claims;
 use super::containers::{ContainerDeps, Containers};
 use super::error::SyncError;
 use super::exit_record::ExitRecord;
@@ -22,6 +23,7 @@ use super::sandbox::{Sandbox, SandboxDeps};
 use super::status_writer::Writer;
 use super::volumes::{VolumeDeps, Volumes};
 use super::{Observed, PodImages, storage_limits};
+use crate::device_claims::{DeviceClaims, uses_claims};
 use crate::metrics::{POD_SYNCS, PodMetrics};
 use crate::pod::reference::{about_pod, pod_ref};
 use crate::pod::status::Waiting;
@@ -43,6 +45,7 @@ pub struct WorkerDeps {
     pub sandbox: Arc<SandboxDeps>,
     pub containers: Arc<ContainerDeps>,
     pub volumes: Arc<VolumeDeps>,
+    pub device_claims: Arc<DeviceClaims>,
 }
 
 pub struct Worker {
@@ -63,6 +66,8 @@ pub struct State {
     failed: Option<Waiting>,
     /// The pod is deleted, and nothing of it runs.
     pub terminated: bool,
+    /// The pod has finished, but its phase does not say so until its claims are unprepared.
+    awaits_unprepare: bool,
     pub has_exit_record: bool,
     /// The pod has finished, and holds only its logs and its exit record.
     pub released: bool,
@@ -91,6 +96,9 @@ impl Worker {
         if let Some(record) = record.filter(|_| !plan::is_terminal(&pod)) {
             status.write(record.status);
         }
+        if uses_claims(&pod) {
+            deps.device_claims.drivers.follow(&handle.wake);
+        }
         Self {
             pod_ref: pod_ref(&pod),
             allocation: Allocation::new(deps.allocation.clone(), &pod),
@@ -113,13 +121,19 @@ impl Worker {
         self.state.lock()
     }
 
+    pub fn claims<'a>(&'a self, pod: &'a Pod) -> Claims<'a> {
+        Claims { deps: &self.deps, handle: &self.handle, pod }
+    }
+
     fn is_finished(&self) -> bool {
         self.status.last().has_ended()
     }
 
     /// True if the pod starts no more containers.
     pub fn has_ended(&self) -> bool {
-        self.state().failed.is_some() || self.is_finished()
+        let is_finished = self.is_finished();
+        let state = self.state();
+        is_finished || state.failed.is_some() || state.awaits_unprepare
     }
 
     /// Returns when the pod is gone or has finished. Dropping the future leaves the containers running.
@@ -276,6 +290,7 @@ impl Worker {
             },
             desired,
             finished: self.is_finished(),
+            awaits_unprepare: state.awaits_unprepare,
             has_exit_record: state.has_exit_record,
             admission: allocation.admission,
             stop: self.handle.stop_request(),
@@ -329,6 +344,9 @@ impl Worker {
                 Box::pin(self.volumes.refresh(pod, self.sandbox.facts(pod))).await
             }
             Step::ReleaseVolumes => self.volumes.release().await,
+            Step::UnprepareClaims => {
+                self.handle.unless_deleted(self.claims(pod).unprepare()).await.transpose()?;
+            }
             Step::ReportStatus => self.report_status(pod, observed),
             Step::FlushStatus => {
                 self.handle.unless_removed(self.status.flush()).await.unwrap_or(())
@@ -360,8 +378,8 @@ impl Worker {
 
     pub fn report_status(&self, pod: &Pod, observed: &Observed) {
         let (previous, facts) = (self.status.last(), self.sandbox.facts(pod));
-        let (state, containers) = (self.state(), self.containers.state());
-        let status = status::pod_status(&status::Input {
+        let (mut state, containers) = (self.state(), self.containers.state());
+        let mut status = status::pod_status(&status::Input {
             pod,
             previous: &previous,
             sandboxes: &observed.sandboxes,
@@ -377,6 +395,18 @@ impl Worker {
             terminated: state.terminated,
             now: SystemTime::now(),
         });
+        if uses_claims(pod) {
+            let claims = &self.deps.device_claims;
+            claims.add_health(pod, &previous, &mut status);
+            // Once the phase is final, the claims' devices are given to other pods.
+            state.awaits_unprepare =
+                status.has_ended() && !previous.has_ended() && claims.holds(&self.pod_ref.uid);
+            if state.awaits_unprepare {
+                status.phase.clone_from(&previous.phase);
+                status.reason.clone_from(&previous.reason);
+                status.message.clone_from(&previous.message);
+            }
+        }
         state.metrics.update(pod, &previous, &status, self.volumes.mounted().len());
         // Before the write, because a replacement pod may arrive right after it.
         if status.has_ended() {

@@ -134,20 +134,8 @@ async fn what_this_node_does_not_do_is_told() {
         "FailedCreatePodSandBox Failed to create pod sandbox: runtimeclass.node.k8s.io \"nope\" not found",
     )
     .await;
-    let mut spec = one(json!(["run"]));
-    spec["containers"][0]["resources"] = json!({"claims": [{"name": "gpu"}]});
-    node.bind("devices", spec);
-    node.until("devices", "CreateContainerConfigError", |pod| {
-        pod.is_some_and(|p| {
-            let waiting = &container(p, 0)["state"]["waiting"];
-            waiting["reason"] == "CreateContainerConfigError"
-                && waiting["message"]
-                    == "resources.claims: resource claims are not supported by this node"
-        })
-    })
-    .await;
     assert_eq!(node.runtime.running(), Vec::<String>::new());
-    for name in ["windows", "nope", "devices"] {
+    for name in ["windows", "nope"] {
         node.delete(name, 1).await;
         node.until_gone(name).await;
     }

@@ -26,6 +26,7 @@ mod ast;
 mod authorizer;
 mod check;
 mod context;
+pub mod device;
 mod env;
 mod error;
 mod escape;

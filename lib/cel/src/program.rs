@@ -104,6 +104,7 @@ pub struct Bindings<'a> {
 enum Binding<'a> {
     Plain(&'a Json, &'a Type),
     Optional(Option<&'a Json>, &'a Type),
+    Built(&'a Value<'a>),
 }
 
 impl<'a> Bindings<'a> {
@@ -136,6 +137,11 @@ impl<'a> Bindings<'a> {
         self
     }
 
+    pub(crate) fn bind_value(mut self, name: &'a str, value: &'a Value<'a>) -> Self {
+        self.variables.push((name, Binding::Built(value)));
+        self
+    }
+
     /// Binds `authorizer` and `authorizer.requestResource`.
     #[must_use]
     pub fn authorizer(mut self, authorizer: &'a dyn Authorizer) -> Self {
@@ -146,6 +152,7 @@ impl<'a> Bindings<'a> {
     pub(crate) fn get(&self, cx: &mut Context, name: &str) -> Result<Value<'a>> {
         match self.variables.iter().rfind(|(bound, _)| *bound == name).map(|(_, value)| *value) {
             Some(Binding::Plain(json, type_)) => from_json(cx, json, type_),
+            Some(Binding::Built(value)) => Ok(value.clone()),
             Some(Binding::Optional(json, type_)) => {
                 Value::optional(json.map(|json| from_json(cx, json, type_)).transpose()?)
             }

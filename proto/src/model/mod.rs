@@ -143,6 +143,7 @@ pub mod autoscaling;
 pub mod batch;
 pub mod coordination;
 pub mod core;
+pub mod device;
 pub mod discovery;
 pub mod event;
 pub mod gateway;

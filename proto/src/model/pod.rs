@@ -48,7 +48,7 @@ model! {
         hostname_override: Option<String>,
         os: Option<PodOs>,
         host_users: Option<bool>,
-        resource_claims: Vec<serde_json::Value>,
+        resource_claims: Vec<PodResourceClaim>,
         resources: Option<ResourceRequirements>,
     }
     PodReadinessGate [condition_type: String] {}
@@ -108,8 +108,12 @@ model! {
     ResourceRequirements {
         limits: BTreeMap<String, Quantity>,
         requests: BTreeMap<String, Quantity>,
-        claims: Vec<serde_json::Value>,
+        claims: Vec<ContainerClaim>,
     }
+    /// Has the name of either a ResourceClaim or a template.
+    PodResourceClaim [name: String] { resource_claim_name: String, resource_claim_template_name: String }
+    /// Refers to an entry of the pod's `resourceClaims`. Without a request, it uses all devices.
+    ContainerClaim [name: String] { request: String }
     /// `NotRequired` or `RestartContainer`, when this resource changes.
     ContainerResizePolicy [resource_name: String, restart_policy: String] {}
     VolumeMount [name: String, mount_path: String] {

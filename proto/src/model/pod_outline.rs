@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ClaimVolume, ContainerPort, PodStatus, Toleration};
+use super::{ClaimVolume, ContainerPort, PodResourceClaim, PodStatus, Toleration};
 
 model! {
     PodOutline { metadata: PodOutlineMeta, spec: PodOutlineSpec, status: PodStatus }
@@ -15,6 +15,7 @@ model! {
         init_containers: Vec<ContainerOutline>,
         tolerations: Vec<Toleration>,
         volumes: Vec<VolumeOutline>,
+        resource_claims: Vec<PodResourceClaim>,
     }
     ContainerOutline { restart_policy: String, ports: Vec<ContainerPort> }
     VolumeOutline {

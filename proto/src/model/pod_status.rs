@@ -29,7 +29,16 @@ model! {
         allocated_resources: BTreeMap<String, Quantity>,
         /// The pod-level resources that are in effect.
         resources: Option<ResourceRequirements>,
+        resource_claim_statuses: Vec<PodResourceClaimStatus>,
+        extended_resource_claim_status: Option<Box<ExtendedResourceClaimStatus>>,
     }
+    /// The claim that was created from a template. Without a name, none is needed.
+    PodResourceClaimStatus [name: String] { resource_claim_name: String }
+    /// The claim that the scheduler created for the pod's extended resources.
+    ExtendedResourceClaimStatus [resource_claim_name: String, request_mappings: Vec<RequestMapping>] {}
+    RequestMapping [container_name: String, resource_name: String, request_name: String] {}
+    ResourceStatus [name: String] { resources: Vec<ResourceHealth> }
+    ResourceHealth [#[serde(rename = "resourceID")] resource_id: String] { health: String, message: String }
     HostIp [ip: String] {}
     ContainerStateTerminated [exit_code: i32] {
         signal: i32,
@@ -70,6 +79,7 @@ model! {
         /// What it runs with.
         resources: Option<ResourceRequirements>,
         user: Option<ContainerUser>,
+        allocated_resources_status: Vec<ResourceStatus>,
     }
     /// The identity that the container's first process started with.
     ContainerUser [linux: LinuxContainerUser] {}

@@ -11,6 +11,10 @@ pub const CANNOT_START: &str = "container runtime cannot start containers";
 /// Follows [`CANNOT_START`] until that test has a result.
 pub const NOT_TESTED: &str = "the test container has not started yet";
 
+/// The reasons of the Events for a resource claim that a driver did not prepare or unprepare.
+pub const FAILED_PREPARE_CLAIMS: &str = "FailedPrepareDynamicResources";
+pub const FAILED_UNPREPARE_CLAIMS: &str = "FailedUnprepareDynamicResources";
+
 /// Why a Node's `Ready` condition is false.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotReady {

@@ -9,6 +9,7 @@ use skiff_client::{Api, DeleteOptions, Patch, Target, WriteOptions};
 use skiff_kit::panics;
 use skiff_proto::{ObjectReference, Status, Timestamp, resource};
 
+use super::devices::ClaimWriter;
 use super::{Shared, volumes};
 use crate::pod::{PREEMPTED, PodInfo};
 use crate::preemption::Preemption;
@@ -17,7 +18,7 @@ use crate::scheduler::Decision;
 pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decision: Decision) {
     panics::drill("scheduler-binding", &decision.pod().key);
     match decision {
-        Decision::Bind { pod, node } => match bind(api, shared, &pod, &node).await {
+        Decision::Bind { pod, node } => match bind(api, recorder, shared, &pod, &node).await {
             Ok(()) => {
                 tracing::debug!(%node, "pod bound");
                 shared.metrics.scheduled.increment();
@@ -60,6 +61,15 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
                 }
             }
         }
+        Decision::Release { pod, claim, message } => {
+            shared.metrics.unschedulable.increment();
+            tell_why(api, recorder, &pod, "Unschedulable", &message, "").await;
+            ClaimWriter { api, recorder, shared, pod: &pod }.release(&claim, true).await;
+        }
+        Decision::Error { pod, message } => {
+            shared.metrics.errors.increment();
+            tell_why(api, recorder, &pod, "SchedulerError", &message, "").await;
+        }
         Decision::Broken { pod, panicked } => {
             shared.metrics.errors.increment();
             let message = panicked.to_string();
@@ -98,7 +108,38 @@ struct BindError {
     may_be_bound: bool,
 }
 
-async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), BindError> {
+/// Prepares the pod's devices and volumes, and binds it.
+async fn bind(
+    api: &dyn Api,
+    recorder: &Recorder,
+    shared: &Shared,
+    pod: &PodInfo,
+    node: &str,
+) -> Result<(), BindError> {
+    let plan = shared.lock().device_plan(&pod.uid);
+    let Some(plan) = plan else { return bind_with_volumes(api, shared, pod, node).await };
+    let claims = ClaimWriter { api, recorder, shared, pod };
+    let result = match Box::pin(claims.bind(&plan, node)).await {
+        Ok(()) if pod.claims.is_empty() && !shared.lock().start_binding(&pod.uid) => {
+            Err(BindError { status: volumes::preempted(pod), may_be_bound: false })
+        }
+        Ok(()) => bind_with_volumes(api, shared, pod, node).await,
+        Err(status) => Err(BindError { status, may_be_bound: false }),
+    };
+    // Someone else may have bound the pod, which then needs its claims.
+    if result.as_ref().is_err_and(|error| !error.may_be_bound) && shared.lock().is_assumed(&pod.uid)
+    {
+        Box::pin(claims.undo(&plan)).await;
+    }
+    result
+}
+
+async fn bind_with_volumes(
+    api: &dyn Api,
+    shared: &Shared,
+    pod: &PodInfo,
+    node: &str,
+) -> Result<(), BindError> {
     if !pod.claims.is_empty() && !shared.lock().may_be_bound(&pod.uid) {
         let bound = volumes::bind(api, shared, pod, node).await;
         bound.map_err(|status| BindError { status, may_be_bound: false })?;

@@ -6,6 +6,8 @@
 //!      └──── wake ────▶ loop
 //! ```
 
+mod device_watches;
+mod devices;
 mod execute;
 mod metrics;
 mod volumes;
@@ -31,6 +33,7 @@ use tracing::Instrument;
 use self::metrics::Metrics;
 use crate::budgets::Budget;
 use crate::config::Config;
+use crate::devices::Watched;
 use crate::listening::Server;
 use crate::nodes::NodeInfo;
 use crate::plugins;
@@ -56,8 +59,11 @@ pub enum SchedulerError {
 struct Shared {
     scheduler: Mutex<Scheduler>,
     changed: Notify,
-    /// Wakes the bindings that wait for volumes: one of them changed, or a pod is gone.
+    /// Wakes the bindings that wait for volumes or devices: a claim changed, or a pod is gone.
     storage: watch::Sender<()>,
+    /// Held while a pod is added to a resource claim that is allocated already.
+    reserving: tokio::sync::Mutex<()>,
+    needs_watched: watch::Sender<Watched>,
     begin: Instant,
     metrics: Metrics,
 }
@@ -94,6 +100,8 @@ pub fn run(
             scheduler: Mutex::new(scheduler),
             changed: Notify::new(),
             storage: watch::Sender::new(()),
+            reserving: tokio::sync::Mutex::default(),
+            needs_watched: watch::Sender::default(),
             begin: Instant::now(),
             metrics: Metrics::new(),
         });
@@ -127,8 +135,15 @@ pub fn run(
         ready();
         let recorder = Recorder::new(api.clone(), &config.scheduler_name, "");
         let mut tasks = JoinSet::new();
+        let needed = shared.needs_watched.subscribe();
+        let watches = device_watches::start_when_needed(
+            api.clone(),
+            shared.clone(),
+            needed,
+            shutdown.clone(),
+        );
         let loop_ = schedule(api, &shared, recorder, config.max_binds_in_flight, &mut tasks);
-        shutdown.run_until_cancelled(loop_).await;
+        shutdown.run_until_cancelled(async { tokio::join!(biased; loop_, watches) }).await;
         let drained = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
             tracing::warn!(
@@ -281,7 +296,11 @@ async fn schedule(
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let decided = panics::catch(|| {
             let mut scheduler = shared.lock();
-            (scheduler.decide(shared.now()), scheduler.next_moment())
+            let decision = scheduler.decide(shared.now());
+            if *shared.needs_watched.borrow() != scheduler.needs_watched() {
+                shared.needs_watched.send_replace(scheduler.needs_watched());
+            }
+            (decision, scheduler.next_moment())
         });
         let Ok((decision, next)) =
             decided.inspect_err(|panicked| panicked.tell("scheduler", "queue"))
@@ -296,8 +315,8 @@ async fn schedule(
             continue;
         };
         while tasks.try_join_next().is_some() {}
-        // Volumes may take minutes: who waits for them keeps no other from being bound.
-        let permit = decision.pod().claims.is_empty().then_some(permit);
+        // Volumes and devices may take minutes, and must not keep other pods from being bound.
+        let permit = (!may_wait_long(shared, decision.pod())).then_some(permit);
         let (api, recorder, shared) = (api.clone(), recorder.clone(), shared.clone());
         tasks.spawn(async move {
             let pod = decision.pod().clone();
@@ -306,12 +325,20 @@ async fn schedule(
             if let Err(panicked) = panics::caught(done).instrument(span).await {
                 panicked.tell("scheduler-binding", &pod.key);
                 shared.metrics.errors.increment();
-                shared.change(|scheduler, now| scheduler.bind_failed(&pod.uid, now));
+                shared.change(|scheduler, now| {
+                    scheduler.end_device_plan(&pod, now);
+                    scheduler.bind_failed(&pod.uid, now);
+                });
                 recorder.warning(&pod.reference(), "FailedScheduling", panicked.to_string());
             }
             drop(permit);
         });
     }
+}
+
+fn may_wait_long(shared: &Shared, pod: &PodInfo) -> bool {
+    let plan = pod.devices.as_ref().and_then(|_| shared.lock().device_plan(&pod.uid));
+    !pod.claims.is_empty() || plan.is_some_and(|plan| plan.has_binding_conditions())
 }
 
 /// Until something changes or time makes a pod due.

@@ -86,8 +86,8 @@ async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Res
     }
 }
 
-fn preempted(pod: &PodInfo) -> Status {
-    let why = "a pod with a higher priority took the node before the volumes were bound";
+pub(super) fn preempted(pod: &PodInfo) -> Status {
+    let why = "a pod with a higher priority took the node before the claims were ready";
     Status::conflict(&resource::PODS, &pod.key.name, why)
 }
 

@@ -1,8 +1,10 @@
 //! One attempt at one pod: filter until enough nodes fit, score those, take the best.
 
+use skiff_proto::ObjectKey;
+
 use super::diagnosis::Diagnosis;
 use super::event::ClusterEvent;
-use super::verdict::Verdict;
+use super::verdict::{Reason, Verdict};
 use super::{Filter, Score};
 use crate::nodes::{NodeId, NodeState, Nodes};
 use crate::pod::PodInfo;
@@ -35,6 +37,8 @@ pub struct Rejected {
     pub by: u32,
     /// Nodes that might do if pods were removed from them.
     pub resolvable: Vec<NodeId>,
+    /// The first error of a filter. Some node may have passed.
+    pub error: Option<Reason>,
 }
 
 /// A filter's number in the framework beside its prepared state.
@@ -66,6 +70,7 @@ impl Framework {
         };
         drop(filters);
         match feasible.as_slice() {
+            _ if rejected.error.is_some() => Attempt::Rejected(rejected),
             [] => Attempt::Rejected(rejected),
             [only] => Attempt::Fits { node: only.id },
             several => Attempt::Fits { node: self.best(pod, nodes, several, random) },
@@ -83,6 +88,12 @@ impl Framework {
     pub fn may_help(&self, event: &ClusterEvent<'_>, pod: &PodInfo, by: u32) -> bool {
         let mut refusing = self.filters.iter().enumerate().filter(|(n, _)| by & (1 << n) != 0);
         by == 0 || refusing.any(|(_, filter)| filter.may_help(event, pod))
+    }
+
+    /// A claim that may get other devices, for a pod that these filters have rejected.
+    pub fn claim_to_release(&self, pod: &PodInfo, nodes: &Nodes, by: u32) -> Option<ObjectKey> {
+        let rejecting = self.filters.iter().enumerate().filter(|(n, _)| by & (1 << n) != 0);
+        rejecting.map(|(_, filter)| filter).find_map(|filter| filter.claim_to_release(pod, nodes))
     }
 
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Vec<Prepared<'a>> {
@@ -180,6 +191,10 @@ fn judge(node: &NodeState, filters: &[Prepared<'_>], rejected: &mut Rejected) ->
             Verdict::Fits => continue,
             Verdict::Unschedulable(reasons) => (reasons, true),
             Verdict::Unresolvable(reasons) => (reasons, false),
+            Verdict::Error(reason) => {
+                rejected.error.get_or_insert(reason);
+                return false;
+            }
         };
         rejected.by |= 1 << number;
         if resolvable {

@@ -1,5 +1,7 @@
 //! Changes of the cluster that may make room for a pod that found none.
 
+use skiff_proto::ObjectKey;
+
 use crate::nodes::NodeInfo;
 use crate::pod::PodInfo;
 
@@ -17,6 +19,9 @@ pub enum ClusterEvent<'a> {
     PodRemoved(&'a PodInfo),
     /// A claim, a volume or a class changed.
     StorageChanged,
+    /// A DeviceClass or a ResourceSlice changed, or devices became free.
+    DevicesChanged,
+    DeviceClaimChanged(&'a ObjectKey),
 }
 
 impl<'a> ClusterEvent<'a> {

@@ -15,6 +15,8 @@ pub use event::ClusterEvent;
 pub use score::{MAX_SCORE, NodeScore, Normalize};
 pub use verdict::{Reason, Verdict};
 
+use skiff_proto::ObjectKey;
+
 use crate::nodes::{NodeState, Nodes};
 use crate::pod::PodInfo;
 
@@ -35,6 +37,11 @@ pub trait Filter: Send + Sync {
 
     /// `None`: every node passes.
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>>;
+
+    /// A resource claim whose allocation keeps the pod from a node, and which no other pod uses.
+    fn claim_to_release(&self, _pod: &PodInfo, _nodes: &Nodes) -> Option<ObjectKey> {
+        None
+    }
 
     /// Whether a pod that this plugin kept from a node may fit after `event`. A wrong
     /// "yes" costs an attempt, a wrong "no" leaves the pod waiting for minutes.

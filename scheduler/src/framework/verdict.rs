@@ -12,6 +12,8 @@ pub enum Verdict {
     Unschedulable(Vec<Reason>),
     /// Removing other pods cannot help.
     Unresolvable(Vec<Reason>),
+    /// The filter cannot judge the pod, so that it must not go to any node.
+    Error(Reason),
 }
 
 impl Verdict {

@@ -1,6 +1,7 @@
 //! The plugins, one file each, with upstream's names, reasons and weights.
 
 mod cluster_dns;
+mod dynamic_resources;
 mod image_locality;
 mod inter_pod_affinity;
 mod node_affinity;
@@ -16,6 +17,7 @@ mod volume_restrictions;
 mod volume_zone;
 
 pub use cluster_dns::ClusterDns;
+pub use dynamic_resources::DynamicResources;
 pub use image_locality::ImageLocality;
 pub use inter_pod_affinity::InterPodAffinity;
 pub use node_affinity::NodeAffinity;
@@ -50,12 +52,14 @@ pub fn default_profile() -> Framework {
             Box::new(VolumeZone),
             Box::new(PodTopologySpread),
             Box::new(InterPodAffinity),
+            Box::new(DynamicResources),
         ],
         scores: vec![
             (Box::new(TaintToleration), 3),
             (Box::new(NodeAffinity), 2),
             (Box::new(PodTopologySpread), 2),
             (Box::new(InterPodAffinity), 2),
+            (Box::new(DynamicResources), 2),
             (Box::new(NodeResourcesFit), 1),
             (Box::new(BalancedAllocation), 1),
             (Box::new(ImageLocality), 1),

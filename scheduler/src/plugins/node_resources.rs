@@ -2,6 +2,9 @@
 //! better (LeastAllocated). BalancedAllocation: a node is better the more evenly its CPU
 //! and memory are used, so that neither runs out alone.
 
+use skiff_proto::device_claims::is_extended_resource;
+
+use crate::devices::Devices;
 use crate::framework::{
     ClusterEvent, Filter, MAX_SCORE, NodeFilter, NodeScore, Normalize, Reason, Score, Verdict,
 };
@@ -18,6 +21,7 @@ fn each_requested(
     pod: &Resources,
     allocatable: &Resources,
     used: &Resources,
+    is_from_claim: impl Fn(&str) -> bool,
     mut call: impl FnMut(&dyn Fn() -> Reason, i64, i64, i64),
 ) {
     let (has, gave) = (allocatable, used);
@@ -29,13 +33,13 @@ fn each_requested(
         has.ephemeral_storage,
         gave.ephemeral_storage,
     );
-    for (name, amount) in &pod.scalars {
+    for (name, amount) in pod.scalars.iter().filter(|(name, _)| !is_from_claim(name)) {
         let reason = || Reason::from(format!("Insufficient {name}"));
         call(&reason, *amount, has.scalar(name), gave.scalar(name));
     }
 }
 
-fn fit(pod: &PodInfo, node: &NodeState) -> Verdict {
+fn fit(pod: &PodInfo, node: &NodeState, devices: &Devices) -> Verdict {
     let mut reasons: Vec<Reason> = Vec::new();
     let mut never = false;
     // Room that a preemption made belongs to the pod it was made for.
@@ -49,12 +53,19 @@ fn fit(pod: &PodInfo, node: &NodeState) -> Verdict {
         used
     });
     let used = with_nominated.as_ref().unwrap_or(&node.requested);
-    each_requested(&pod.requests, &node.info.allocatable, used, |reason, wanted, has, gave| {
-        if wanted > 0 && wanted > has.saturating_sub(gave) {
-            reasons.push(reason());
-            never |= wanted > has;
-        }
-    });
+    let is_from_claim = |name: &str| devices.provides(name, &node.info);
+    each_requested(
+        &pod.requests,
+        &node.info.allocatable,
+        used,
+        is_from_claim,
+        |reason, wanted, has, gave| {
+            if wanted > 0 && wanted > has.saturating_sub(gave) {
+                reasons.push(reason());
+                never |= wanted > has;
+            }
+        },
+    );
     match (reasons.is_empty(), never) {
         (true, _) => Verdict::Fits,
         (false, false) => Verdict::Unschedulable(reasons),
@@ -66,15 +77,24 @@ fn fit(pod: &PodInfo, node: &NodeState) -> Verdict {
 fn fits_alone(pod: &PodInfo, node: &NodeInfo) -> bool {
     let mut fits = node.allowed_pods > 0;
     let nothing = Resources::default();
-    each_requested(&pod.requests, &node.allocatable, &nothing, |_, wanted, has, _| {
-        fits &= wanted <= has;
-    });
+    // A DeviceClass may provide what the node does not have.
+    let is_from_claim =
+        |name: &str| node.allocatable.scalar(name) == 0 && is_extended_resource(name);
+    each_requested(
+        &pod.requests,
+        &node.allocatable,
+        &nothing,
+        is_from_claim,
+        |_, wanted, has, _| {
+            fits &= wanted <= has;
+        },
+    );
     fits
 }
 
 impl Filter for NodeResourcesFit {
-    fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
-        Some(Box::new(|node| fit(pod, node)))
+    fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
+        Some(Box::new(|node| fit(pod, node, &nodes.devices)))
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, pod: &PodInfo) -> bool {
@@ -86,7 +106,11 @@ impl Filter for NodeResourcesFit {
                 more && fits_alone(pod, new)
             }
             ClusterEvent::PodRemoved(_) => true,
+            ClusterEvent::DevicesChanged => {
+                pod.devices.as_ref().is_some_and(|wanted| !wanted.needs.is_empty())
+            }
             ClusterEvent::NodeRemoved(_)
+            | ClusterEvent::DeviceClaimChanged(_)
             | ClusterEvent::PodPlaced(_)
             | ClusterEvent::StorageChanged => false,
         }

@@ -196,6 +196,14 @@ impl Cluster {
         self.server = Some(command.spawn().expect("the server starts"));
     }
 
+    /// Restarts the server with the binary under test.
+    pub fn upgrade(&mut self) {
+        self.stop_server();
+        self.binary = binary();
+        self.start_server();
+        self.wait_ready();
+    }
+
     pub fn server_pid(&self) -> u32 {
         self.server.as_ref().expect("a running server").id()
     }

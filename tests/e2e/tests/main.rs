@@ -56,6 +56,7 @@ mod redaction;
 mod registries;
 mod released;
 mod resize;
+mod resource_claims;
 mod restart;
 mod runtime_faults;
 mod saved_rules;

@@ -144,10 +144,7 @@ fn fields_that_this_node_does_not_do(cluster: &Cluster) {
     let sysctl = "securityContext: {sysctls: [{name: vm.swappiness, value: '10'}]}";
     cluster.apply(&shell("sysctl", "sleep 1000", sysctl));
     cluster.wait_field(&["pod", "sysctl"], "{.status.reason}", "SysctlForbidden", SOON);
-    let claims = "resourceClaims: [{name: gpu, resourceClaimName: gpu}]";
-    cluster.apply(&shell("claims", "sleep 1000", claims));
-    cluster.wait_described(&["pod", "claims"], "resource claims are not supported by this node");
-    for name in ["windows", "sysctl", "claims"] {
+    for name in ["windows", "sysctl"] {
         cluster.skiff(&["delete", "pod", name]);
     }
 }

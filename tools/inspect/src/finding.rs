@@ -33,6 +33,9 @@ pub enum Cause {
     /// The object no longer exists.
     Deleted,
     Deletion,
+    /// A device of a resource claim is not allocated, ready or prepared.
+    Device,
+    DevicesInUse,
     DnsBlocked,
     Evicted,
     /// A certificate that skiff cannot renew by itself.
@@ -52,7 +55,9 @@ pub enum Cause {
     NeverRuns,
     NoAddress,
     NoController,
+    NoDriver,
     NoEndpoints,
+    NoMatchingDevice,
     NoMatchingNode,
     NoRequest,
     NodeDown,

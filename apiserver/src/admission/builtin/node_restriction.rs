@@ -11,7 +11,7 @@ use skiff_proto::model::{
 };
 use skiff_proto::resource::{
     CSI_DRIVERS, CSI_NODES, INGRESS_CLASSES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
+    PERSISTENT_VOLUMES, PODS, RESOURCE_SLICES, SERVICE_ACCOUNTS,
 };
 use skiff_proto::storage::{FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, MOVE, RECYCLING, claim_name};
 use skiff_proto::{Model, Resource, Status, static_pod};
@@ -90,6 +90,14 @@ impl BuiltinPlugin for NodeRestriction {
             })
         } else if request.is_for(&PERSISTENT_VOLUME_CLAIMS) {
             claim(node, request, object)
+        } else if request.is_for(&RESOURCE_SLICES) {
+            let slice =
+                if request.operation == Operation::Create { Some(object) } else { request.old };
+            only_if(slice.is_some_and(|slice| slice["spec"]["nodeName"] == node), || {
+                format!(
+                    "node {node:?} can only write ResourceSlices with spec.nodeName set to itself"
+                )
+            })
         } else if request.is_for(&INGRESS_CLASSES) {
             ingress_class(node, request, object)
         } else {
@@ -163,6 +171,12 @@ fn pod(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Verdict {
                     "node {node:?} can only update pod status for pods with spec.nodeName set to itself"
                 )
             })?;
+            for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
+                only_if(
+                    request.old.is_some_and(|old| old["status"][field] == object["status"][field]),
+                    || format!("node {node:?} cannot update status.{field}"),
+                )?;
+            }
             let labels = |pod: &Value| labels(pod).cloned().unwrap_or_default();
             only_if(request.old.map(labels) == Some(labels(object)), || {
                 format!("node {node:?} cannot update labels through pod status")

@@ -25,6 +25,10 @@ pub struct Graph {
     nodes: HashMap<Box<str>, BTreeMap<Box<str>, Links>>,
     /// By the name of the volume; only those that need secrets.
     volumes: HashMap<Box<str>, VolumeSecrets>,
+    /// The paths of a pod's resource claims, by node and by the pod's path. Only pods that have any.
+    device_claims: HashMap<Box<str>, HashMap<Box<str>, Vec<String>>>,
+    /// The node of each ResourceSlice that names one.
+    slices: HashMap<Box<str>, Box<str>>,
 }
 
 /// The secrets that a volume is mounted with, by their paths.
@@ -40,7 +44,45 @@ impl Graph {
         self.nodes.entry(node.into()).or_default().insert(path.into(), links);
     }
 
+    pub fn set_device_claims(&mut self, node: &str, pod: &str, claims: Vec<String>) {
+        self.device_claims.entry(node.into()).or_default().insert(pod.into(), claims);
+    }
+
+    /// True if one of the node's pods has resource claims.
+    pub fn has_device_claims(&self, node: &str) -> bool {
+        self.device_claims.contains_key(node)
+    }
+
+    pub fn uses_device_claim(&self, node: &str, claim: &str) -> bool {
+        let mut claims =
+            self.device_claims.get(node).into_iter().flat_map(HashMap::values).flatten();
+        claims.any(|known| known == claim)
+    }
+
+    /// An empty node forgets the slice.
+    pub fn set_slice(&mut self, name: &str, node: &str) {
+        if node.is_empty() {
+            self.slices.remove(name);
+        } else {
+            self.slices.insert(name.into(), node.into());
+        }
+    }
+
+    pub fn clear_slices(&mut self) {
+        self.slices.clear();
+    }
+
+    pub fn has_slice(&self, node: &str, name: &str) -> bool {
+        self.slices.get(name).is_some_and(|own| **own == *node)
+    }
+
     pub fn unbind(&mut self, node: &str, path: &str) {
+        if let Some(pods) = self.device_claims.get_mut(node) {
+            pods.remove(path);
+            if pods.is_empty() {
+                self.device_claims.remove(node);
+            }
+        }
         if let Some(pods) = self.nodes.get_mut(node) {
             pods.remove(path);
             if pods.is_empty() {
@@ -51,6 +93,7 @@ impl Graph {
 
     pub fn clear(&mut self) {
         self.nodes.clear();
+        self.device_claims.clear();
     }
 
     pub fn clear_volumes(&mut self) {

@@ -11,8 +11,9 @@ use std::sync::{Arc, LazyLock};
 use parking_lot::{RwLock, RwLockWriteGuard};
 use skiff_kinds::KindRef;
 use skiff_proto::Resource;
-use skiff_proto::model::{PersistentVolume, PolicyRule, Referenced, SecretReference};
-use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
+use skiff_proto::device_claims::{ClaimName, claims_of};
+use skiff_proto::model::{PersistentVolume, Pod, PolicyRule, Referenced, SecretReference};
+use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS, RESOURCE_SLICES};
 
 use super::rbac::{bootstrap, rules};
 use super::{Attributes, Authorizer, Decision, Reason, Request};
@@ -69,6 +70,8 @@ impl NodeAuthorizer {
             ("", "pods") => self.pod(node, asked),
             ("coordination.k8s.io", "leases") => own_lease(node, asked),
             ("storage.k8s.io", "csinodes") => own_csi_node(node, asked),
+            ("resource.k8s.io", "resourceclaims") => self.device_claim(node, asked),
+            ("resource.k8s.io", "resourceslices") => self.slice(node, asked),
             // Unlike upstream's, a node waits for an attachment by a watch.
             ("storage.k8s.io", "volumeattachments") if asked.name.is_empty() => {
                 Err("can only read individual resources of this type".to_owned())
@@ -115,6 +118,29 @@ impl NodeAuthorizer {
         self.related(node, asked, Referenced::Claim)
     }
 
+    fn device_claim(&self, node: &str, request: &Attributes<'_>) -> Verdict {
+        only_if(request.verb == "get", "can only get individual resources of this type")?;
+        only_if(request.subresource.is_empty(), "cannot get subresource")?;
+        let path = key::path(request.namespace, request.name);
+        only_if(self.graph.read().uses_device_claim(node, &path), &stranger(node))
+    }
+
+    fn slice(&self, node: &str, request: &Attributes<'_>) -> Verdict {
+        only_if(request.subresource.is_empty(), "cannot access subresource")?;
+        match request.verb {
+            // Admission checks the new slice's node.
+            "create" => Ok(()),
+            "get" | "update" | "patch" | "delete" => {
+                only_if(self.graph.read().has_slice(node, request.name), &stranger(node))
+            }
+            "list" | "watch" | "deletecollection" => only_if(
+                selects_node(request, node),
+                "can only select resourceslices by their own spec.nodeName",
+            ),
+            _ => Err(String::new()),
+        }
+    }
+
     fn account(&self, node: &str, asked: &Attributes<'_>) -> Verdict {
         if asked.verb == "get" && asked.subresource.is_empty() {
             return self.related(node, asked, Referenced::ServiceAccount);
@@ -134,10 +160,7 @@ impl NodeAuthorizer {
             }
             ("", "get") => self.own_pod(node, asked),
             ("", "list" | "watch") => {
-                let own = asked.fields.iter().any(|term| {
-                    term.path == "spec.nodeName" && !term.negated && term.value == node
-                });
-                if own {
+                if selects_node(asked, node) {
                     return Ok(());
                 }
                 let why = "can only list/watch pods with spec.nodeName field selector";
@@ -157,6 +180,13 @@ impl NodeAuthorizer {
     fn write(&self) -> RwLockWriteGuard<'_, Graph> {
         self.graph.write()
     }
+}
+
+fn selects_node(request: &Attributes<'_>, node: &str) -> bool {
+    request
+        .fields
+        .iter()
+        .any(|term| term.path == "spec.nodeName" && !term.negated && term.value == node)
 }
 
 fn stranger(node: &str) -> String {
@@ -201,7 +231,7 @@ fn own_csi_node(node: &str, asked: &Attributes<'_>) -> Verdict {
 
 impl Observer for NodeAuthorizer {
     fn resources(&self) -> &'static [Resource] {
-        const OBSERVED: &[Resource] = &[PODS, PERSISTENT_VOLUMES];
+        const OBSERVED: &[Resource] = &[PODS, PERSISTENT_VOLUMES, RESOURCE_SLICES];
         OBSERVED
     }
 
@@ -215,6 +245,9 @@ impl Observer for NodeAuthorizer {
             for (pod, links) in pods.iter().zip(all_links) {
                 bind(&mut graph, pod, links);
             }
+        } else if *resource == RESOURCE_SLICES {
+            graph.clear_slices();
+            objects.for_each(|slice| graph.set_slice(slice.name(), node_of_slice(slice)));
         } else {
             graph.clear_volumes();
             objects.for_each(|volume| graph.set_volume(volume.name(), secrets(volume)));
@@ -225,6 +258,8 @@ impl Observer for NodeAuthorizer {
         let Some(entry) = new.or(old) else { return };
         if *resource == PODS {
             self.pod_changed(old, new);
+        } else if *resource == RESOURCE_SLICES {
+            self.write().set_slice(entry.name(), new.map_or("", node_of_slice));
         } else {
             let secrets = new.and_then(secrets);
             if secrets.is_some() || old.is_some_and(names_secrets) {
@@ -237,8 +272,13 @@ impl Observer for NodeAuthorizer {
 impl NodeAuthorizer {
     fn pod_changed(&self, old: Option<&Entry>, new: Option<&Entry>) {
         let bound = |entry: Option<&Entry>| entry.is_some_and(|e| !node_of(e).is_empty());
-        // Nearly all changes are of the status, which names nothing.
-        if old.map(place) == new.map(place) || !(bound(old) || bound(new)) {
+        // Nearly all changes are of the status, which names only resource claims.
+        let may_name_claims = |pod: &Entry| {
+            self.graph.read().has_device_claims(node_of(pod))
+                && pod.object.contains_text("esourceClaim")
+        };
+        let is_unchanged = old.map(place) == new.map(place) && !new.is_some_and(may_name_claims);
+        if is_unchanged || !(bound(old) || bound(new)) {
             return;
         }
         let mut graph = self.write();
@@ -251,17 +291,44 @@ impl NodeAuthorizer {
     }
 }
 
-fn bind(graph: &mut Graph, pod: &Entry, links: Option<Links>) {
-    if let Some(links) = links {
-        graph.bind(node_of(pod), &pod.path(), links);
+struct PodLinks {
+    links: Links,
+    /// The paths of its resource claims that exist so far. `None` if it will never have any.
+    device_claims: Option<Vec<String>>,
+}
+
+fn bind(graph: &mut Graph, pod: &Entry, links: Option<PodLinks>) {
+    let Some(PodLinks { links, device_claims }) = links else { return };
+    graph.bind(node_of(pod), &pod.path(), links);
+    if let Some(claims) = device_claims {
+        graph.set_device_claims(node_of(pod), &pod.path(), claims);
     }
 }
 
+fn device_claims(pod: &Pod) -> Option<Vec<String>> {
+    let mut claims = claims_of(&pod.spec.resource_claims, &pod.status).peekable();
+    claims.peek()?;
+    Some(
+        claims
+            .filter_map(ClaimName::get)
+            .map(|name| key::path(&pod.metadata.namespace, name))
+            .collect(),
+    )
+}
+
+fn node_of_slice(slice: &Entry) -> &str {
+    static POSITION: LazyLock<Option<usize>> = LazyLock::new(|| {
+        KindRef::builtin(&RESOURCE_SLICES)?.selectable().position(|path| path == "spec.nodeName")
+    });
+    POSITION.and_then(|at| slice.fields.get(at)).unwrap_or_default()
+}
+
 /// `None` for a pod without a node.
-fn read_links(pod: &Entry) -> Option<Links> {
+fn read_links(pod: &Entry) -> Option<PodLinks> {
     let log = |why: &_| tracing::error!("node authorizer: ignoring pod {}: {why}", pod.path());
     let parsed = (!node_of(pod).is_empty()).then(|| pod.object.parse())?;
-    Some(links_of(&parsed.inspect_err(log).ok()?))
+    let pod: Pod = parsed.inspect_err(log).ok()?;
+    Some(PodLinks { links: links_of(&pod), device_claims: device_claims(&pod) })
 }
 
 /// Nearly all volumes need none: they are not read any further.

@@ -98,6 +98,7 @@ impl Template {
         let owners: BTreeSet<&str> = owners.map(|owner| owner.uid.as_str()).collect();
         let daemons = running.map(|pod| pod.uid().to_owned()).collect();
         let mut template = Self { node: renamed(model, &name), daemons };
+        trial.copy_devices(&model.metadata.name, &name);
         template.add(trial, &name);
         for set in daemon_sets.iter().filter(|set| !owners.contains(set.metadata.uid.as_str())) {
             let Some(pod) = pod_of(set) else { continue };
@@ -113,6 +114,9 @@ impl Template {
     /// Adds a node with its daemons, or replaces the node of this name.
     pub fn add(&self, trial: &mut dyn Trial, name: &str) {
         trial.set_node(&renamed(&self.node, name));
+        if name != self.node.metadata.name {
+            trial.copy_devices(&self.node.metadata.name, name);
+        }
         self.daemons.iter().for_each(|daemon| trial.copy_pod(daemon, name));
     }
 }

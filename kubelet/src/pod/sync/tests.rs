@@ -30,6 +30,7 @@ fn check(change: impl FnOnce(&mut Input<'static>), expected: &[Step]) {
         },
         desired: pod,
         finished: false,
+        awaits_unprepare: false,
         has_exit_record: false,
         admission: AdmissionStage::Done,
         stop: None,

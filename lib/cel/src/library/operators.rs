@@ -217,7 +217,7 @@ pub(crate) fn select<'a>(
         other => (Some(other), selection == Selection::Optional),
     };
     let found = match container {
-        Some(Value::Map(map)) => map.get(cx, key)?,
+        Some(Value::Map(map)) => map.get(cx, key)?.or_else(|| map.default_value()),
         Some(Value::List(list)) => {
             let index = usize::try_from(list_index(key)?).ok().filter(|index| *index < list.len());
             index.map(|index| list.get(cx, index)).transpose()?

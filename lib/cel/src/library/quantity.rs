@@ -77,6 +77,12 @@ fn parse(text: &str) -> Option<Quantity> {
     })
 }
 
+pub(crate) fn value_of(quantity: &skiff_proto::Quantity) -> Result<Value<'static>> {
+    let parsed = parse(&quantity.to_string());
+    let parsed = parsed.ok_or_else(|| EvalError::new(format!("invalid quantity {quantity}")))?;
+    Ok(Opaque::Quantity(parsed).into())
+}
+
 fn operand(value: &Value<'_>) -> Result<Quantity> {
     match (value, value.as_opaque()) {
         (Value::Int(units), _) => Ok(Quantity {

@@ -22,7 +22,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("Semver.compareTo(Semver) -> int", UNIT, |_, a| compare(a).map(Value::Int)),
 ];
 
-fn parse(args: &[Value<'_>]) -> Result<Value<'static>> {
+pub(crate) fn parse(args: &[Value<'_>]) -> Result<Value<'static>> {
     let text = args[0].as_str()?;
     let parsed = match args.get(1) {
         Some(Value::Bool(true)) => Version::parse(&normalize(text)),

@@ -38,6 +38,8 @@ pub(crate) struct BuiltMap<'a> {
     /// Sorted by key. A `BTreeMap` takes several times the memory for a few entries.
     entries: Vec<(Key<'a>, Value<'a>)>,
     object_name: Option<Arc<str>>,
+    /// A missing key selects an empty map.
+    has_default: bool,
     pub(super) level: usize,
 }
 
@@ -56,9 +58,22 @@ impl<'a> Value<'a> {
 
     /// A map, or with a type name, an object.
     pub fn map(entries: Entries<'a>, object_name: Option<Arc<str>>) -> Result<Self> {
+        Self::build_map(entries, object_name, false)
+    }
+
+    /// A map in which a missing key selects an empty map.
+    pub fn map_of_maps(entries: Entries<'a>) -> Result<Self> {
+        Self::build_map(entries, None, true)
+    }
+
+    fn build_map(
+        entries: Entries<'a>,
+        object_name: Option<Arc<str>>,
+        has_default: bool,
+    ) -> Result<Self> {
         let level = level_above(entries.values().map(Self::level))?;
         let entries = entries.into_iter().collect();
-        Ok(Self::Map(Map::Built(Arc::new(BuiltMap { entries, object_name, level }))))
+        Ok(Self::Map(Map::Built(Arc::new(BuiltMap { entries, object_name, has_default, level }))))
     }
 }
 
@@ -140,6 +155,14 @@ impl<'a> Map<'a> {
                 let found = map.entries.binary_search_by(|(other, _)| order_keys(&other.0, key));
                 Ok(found.ok().map(|index| map.entries[index].1.clone()))
             }
+        }
+    }
+
+    /// What a missing key selects.
+    pub fn default_value(&self) -> Option<Value<'a>> {
+        match self {
+            Self::Built(map) if map.has_default => Value::map(Entries::new(), None).ok(),
+            _ => None,
         }
     }
 

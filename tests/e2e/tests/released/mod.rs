@@ -8,6 +8,7 @@ mod newer;
 mod nodes;
 mod protos;
 mod release_check;
+mod resource_claims;
 mod secrets;
 mod volumes;
 

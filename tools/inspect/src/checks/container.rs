@@ -286,6 +286,9 @@ impl Container<'_> {
                 .evidence([message]);
             return finding.advise(Advice::ResolveSandboxError);
         }
+        if !has_sandbox && let Some(finding) = super::devices::failed_preparation(facts, pod) {
+            return finding;
+        }
         match facts.event(pod, &["FailedAttachVolume", "FailedMount", "FailedMapVolume"]) {
             // Images are pulled after the volumes are mounted.
             Some(message) if facts.event(pod, &["Pulling", "Pulled"]).is_none() => {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use skiff_proto::device_claims;
+use skiff_proto::phrases::kubelet::FAILED_UNPREPARE_CLAIMS;
 use skiff_proto::resource::{JOBS, PODS, REPLICA_SETS};
 
 use super::{Cause, Facts, Finding, pod};
@@ -79,6 +81,14 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
             .evidence([failure])
             .fix(format!("Repair the volume's driver on the pod's node. `{}` does not wait, but the volume stays mounted.", force()));
     }
+    if is_kind(object, "Pod")
+        && !has_ended(object)
+        && let Some(failure) = facts.event(object, &[FAILED_UNPREPARE_CLAIMS])
+    {
+        return Cause::Deletion.at(object, "cannot be deleted until its devices are released")
+            .evidence([failure])
+            .fix(format!("Repair the DRA driver on the pod's node. `{}` does not wait, but the devices stay prepared.", force()));
+    }
     if is_kind(object, "Namespace") {
         let problems = items(&object["status"]["conditions"])
             .iter()
@@ -113,6 +123,13 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
             }
             Cause::Deletion.at(object, "cannot be deleted while a pod uses it")
                 .evidence(users.iter().map(|pod| format!("Pod {} mounts it.", name(pod))))
+                .fix("Delete these pods, or scale their workload to 0.")
+                .in_progress(is_recent)
+        }
+        Some(device_claims::FINALIZER) if !items(&object["status"]["reservedFor"]).is_empty() => {
+            let users = items(&object["status"]["reservedFor"]).iter().map(|user| format!("It is reserved for {}.", text(user, &["name"])));
+            Cause::Deletion.at(object, "cannot be deleted while a pod uses it")
+                .evidence(users)
                 .fix("Delete these pods, or scale their workload to 0.")
                 .in_progress(is_recent)
         }

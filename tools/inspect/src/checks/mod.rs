@@ -10,6 +10,7 @@ mod connections;
 mod container;
 mod deletion;
 mod dependency;
+mod devices;
 pub mod endpoints;
 pub mod expiry;
 mod files;
@@ -76,6 +77,7 @@ pub fn check_for(group: &str, kind: &str) -> Option<Check> {
         ("policy", "PodDisruptionBudget") => scaling::explain_budget,
         ("networking.k8s.io", "Ingress") => ingress::explain,
         ("networking.k8s.io", "NetworkPolicy") => policy::explain,
+        ("resource.k8s.io", "ResourceClaim") => devices::explain_claim,
         ("storage.k8s.io", "VolumeAttachment") => claim::explain_attachment,
         ("rbac.authorization.k8s.io", "Role" | "ClusterRole") => access::explain_role,
         ("rbac.authorization.k8s.io", _) => access::explain_binding,

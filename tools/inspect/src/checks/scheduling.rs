@@ -9,7 +9,7 @@ use skiff_proto::quota::peak;
 use skiff_proto::resource::NODES;
 
 use super::references::is_similar;
-use super::{Cause, Facts, Finding, component, host_port, node, pod};
+use super::{Cause, Facts, Finding, component, devices, host_port, node, pod};
 use crate::advice::Advice;
 use crate::fields::{condition, items, name, pairs, quantity, text};
 
@@ -31,6 +31,10 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
         return Cause::Dependency
             .at(pod, "cannot be scheduled without its volumes")
             .because(claims);
+    }
+    let waiting = Cause::Dependency.at(pod, "cannot be scheduled without its devices");
+    if let Some(finding) = waiting.caused_by(devices::problems(facts, pod)) {
+        return finding;
     }
     let Some(unscheduled) = condition(pod, "PodScheduled", "False") else {
         return match text(pod, &["spec", "schedulerName"]) {
@@ -127,6 +131,9 @@ pub fn placement(facts: Facts<'_>, object: &Value, spec: &Value, summary: &str) 
     }
     let typed = PodSpec::from_value(spec).ok()?;
     let too_large = peak(&typed, |resources| &resources.requests).into_iter().find_map(|(resource, wanted)| {
+        if devices::is_provided(facts, &resource) {
+            return None;
+        }
         let capacities = matching.iter().map(|node| (name(node), &node["status"]["allocatable"][&resource]));
         let (node, has) = capacities.max_by_key(|(_, has)| quantity(has)).filter(|(_, has)| quantity(has) < wanted.nanos())?;
         let finding = match wanted.value() {

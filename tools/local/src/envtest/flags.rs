@@ -25,17 +25,19 @@ const OPT_IN_PLUGINS: [&str; 2] = ["NodeRestriction", "ReservedPorts"];
 const AUTOSCALER_PLUGIN: &str = "VerticalPodAutoscaler";
 
 /// skiff has no feature gates. Its API behaves as if these were on, and the next ones off.
-const GATES_ON: &str = "APIResponseCompression AggregatedDiscoveryRemoveBetaType \
-    AllowServiceExternalIPs AnyVolumeDataSource AuthorizeNodeWithSelectors \
+const GATES_ON: &str = "AggregatedDiscoveryRemoveBetaType AllowServiceExternalIPs \
+    AnyVolumeDataSource APIResponseCompression AuthorizeNodeWithSelectors \
     AuthorizePodWebsocketUpgradeCreatePermission AuthorizeWithSelectors \
-    CRDObservedGenerationTracking CRDValidationRatcheting CSIServiceAccountTokenSecrets \
-    ClearingNominatedNodeNameAfterBinding ContainerRestartRules CustomResourceFieldSelectors \
-    DeploymentReplicaSetTerminatingReplicas EnvFiles ExecProbeTimeout GracefulNodeShutdown \
-    HPAConfigurableTolerance HostnameOverride ImageMaximumGCAge ImageVolume \
-    InPlacePodLevelResourcesVerticalScaling InPlacePodVerticalScaling \
-    InPlacePodVerticalScalingInitContainers JobBackoffLimitPerIndex JobManagedBy \
-    JobPodReplacementPolicy JobSuccessPolicy KubeletFineGrainedAuthz KubeletPSI \
-    KubeletPodResourcesGet KubeletPodResourcesListUseActivePods LogarithmicScaleDown \
+    ClearingNominatedNodeNameAfterBinding ContainerRestartRules CRDObservedGenerationTracking \
+    CRDValidationRatcheting CSIServiceAccountTokenSecrets CustomResourceFieldSelectors \
+    DeploymentReplicaSetTerminatingReplicas DRAAdminAccess DRAConsumableCapacity \
+    DRADeviceBindingConditions DRADeviceTaints DRAExtendedResource DRAPartitionableDevices \
+    DRAPrioritizedList DRAResourceClaimDeviceStatus DynamicResourceAllocation EnvFiles \
+    ExecProbeTimeout GracefulNodeShutdown HostnameOverride HPAConfigurableTolerance \
+    ImageMaximumGCAge ImageVolume InPlacePodLevelResourcesVerticalScaling \
+    InPlacePodVerticalScaling InPlacePodVerticalScalingInitContainers JobBackoffLimitPerIndex \
+    JobManagedBy JobPodReplacementPolicy JobSuccessPolicy KubeletFineGrainedAuthz \
+    KubeletPodResourcesGet KubeletPodResourcesListUseActivePods KubeletPSI LogarithmicScaleDown \
     MatchLabelKeysInPodAffinity MatchLabelKeysInPodTopologySpread MultiCIDRServiceAllocator \
     MutableCSINodeAllocatableCount MutablePodResourcesForSuspendedJobs \
     MutableSchedulingDirectivesForSuspendedJobs MutatingAdmissionPolicy NFTablesProxyMode \
@@ -56,10 +58,6 @@ const GATES_ON: &str = "APIResponseCompression AggregatedDiscoveryRemoveBetaType
 const GATES_OFF: &str = "AllAlpha CBORServingAndStorage ClusterTrustBundle \
     ConstrainedImpersonation CoordinatedLeaderElection GenericWorkload NodeDeclaredFeatures \
     PodCertificateRequest StorageVersionMigrator";
-/// The API stores the fields of these gates, but some of their behavior is missing.
-const GATES_INCOMPLETE: &str = "DRAAdminAccess DRAConsumableCapacity DRADeviceBindingConditions \
-    DRADeviceTaints DRAExtendedResource DRAPartitionableDevices DRAPrioritizedList \
-    DRAResourceClaimDeviceStatus DynamicResourceAllocation";
 
 #[derive(Debug, Args)]
 pub struct Flags {
@@ -114,7 +112,7 @@ pub struct Flags {
     /// AdmissionConfiguration file with Pod Security defaults and exemptions
     #[arg(long)]
     pub admission_control_config_file: Option<PathBuf>,
-    #[arg(long, value_delimiter = ',', help = format!("Can be true: {GATES_ON}. Can be false: {GATES_OFF}. Can be true, but are incomplete: {GATES_INCOMPLETE}"))]
+    #[arg(long, value_delimiter = ',', help = format!("Can be true: {GATES_ON}. Can be false: {GATES_OFF}"))]
     feature_gates: Vec<String>,
     /// API versions that must be served (GROUP/VERSION=true) or not served (false)
     #[arg(long, value_delimiter = ',')]
@@ -188,10 +186,6 @@ impl Flags {
         });
         check("disable-admission-plugins", disabled, |name, _| is_optional(name));
         check("feature-gates", &self.feature_gates, |name, on| {
-            if on && lists(GATES_INCOMPLETE, name) {
-                tracing::warn!("{name} is incomplete: its fields are only validated and stored");
-                return true;
-            }
             lists(if on { GATES_ON } else { GATES_OFF }, name)
         });
         check("runtime-config", &self.runtime_config, |api, on| {

@@ -411,6 +411,7 @@ const SCHEDULER: &[Rule] = &[
     on(CORE, &["namespaces"], READ),
     on(RESOURCE, &["deviceclasses", "resourceslices"], READ),
     on(RESOURCE, &["resourceclaims", "resourceclaims/status"], READ_UPDATE),
+    on(RESOURCE, &["resourceclaims"], &["create", "delete"]),
     on(RESOURCE, &["resourceclaims/binding"], CHANGE),
     on(CORE, &["pods/finalizers"], &["update"]),
 ];

@@ -37,6 +37,7 @@ static RULES: Rules = Rules {
     keeps_status_on_create: true,
     prepare_create,
     prepare_update: |new, _| same_pod_ranges(new),
+    prepare_status: |new, _| defaults(new),
     validate,
     validate_change,
     validate_status,
@@ -108,7 +109,7 @@ tables! {
     static NODE_STATUS = "NodeStatus" {
         /// Total resources of the node.
         1: quantities("capacity"),
-        /// Resources available to pods. skiff reserves nothing, so it equals capacity.
+        /// Resources available to pods. The default is the capacity.
         2: quantities("allocatable"),
         /// Deprecated and no longer set.
         3: text("phase", "NodePhase"),

@@ -29,7 +29,7 @@ const MAX_HARDWARE_ADDRESS_BYTES: usize = 128;
 const CONFIG_SOURCES: &[&str] = &["FromClaim", "FromClass"];
 
 tables! {
-    /// Whether a claim is allocated and in use. skiff does not write it.
+    /// Whether a claim is allocated and in use.
     pub(super) static RESOURCE_CLAIM_STATUS = "ResourceClaimStatus" {
         /// The allocated devices. It can be set and removed, but not changed.
         1: object("allocation", &ALLOCATION_RESULT),

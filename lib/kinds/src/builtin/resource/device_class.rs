@@ -28,7 +28,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { has_generation: true, validate, ..Rules::DEFAULT };
 
 tables! {
-    /// A named set of devices that ResourceClaims can request. skiff does not allocate them.
+    /// A named set of devices that ResourceClaims can request.
     static DEVICE_CLASS = "DeviceClass" {
         string("apiVersion"),
         string("kind"),

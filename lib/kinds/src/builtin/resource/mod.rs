@@ -1,5 +1,5 @@
-//! The kinds of dynamic resource allocation. skiff stores and validates them, but allocates no
-//! devices. Fields behind Kubernetes' alpha feature gates are unknown fields.
+//! The kinds of dynamic resource allocation. Fields behind Kubernetes' alpha feature gates are
+//! unknown fields.
 
 mod capacity;
 mod claim_spec;
@@ -13,11 +13,6 @@ mod rules;
 mod selector;
 
 pub use claim_status::drivers_with_changed_status;
-use skiff_proto::Resource;
-
-pub const DEVICE_CLASSES: Resource = Resource::new(GROUP, "v1", "deviceclasses");
-pub const RESOURCE_CLAIMS: Resource = Resource::new(GROUP, "v1", "resourceclaims");
-pub const RESOURCE_CLAIM_TEMPLATES: Resource = Resource::new(GROUP, "v1", "resourceclaimtemplates");
-pub const RESOURCE_SLICES: Resource = Resource::new(GROUP, "v1", "resourceslices");
-
-const GROUP: &str = "resource.k8s.io";
+pub use skiff_proto::resource::{
+    DEVICE_CLASSES, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES,
+};

@@ -37,7 +37,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// A request for devices. skiff does not allocate them, and does not run pods that use a claim.
+    /// A request for devices. The scheduler allocates them when a pod uses the claim.
     static RESOURCE_CLAIM = "ResourceClaim" {
         string("apiVersion"),
         string("kind"),

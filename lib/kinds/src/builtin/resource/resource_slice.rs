@@ -36,7 +36,7 @@ const MAX_LARGE_DEVICES: usize = 64;
 const MAX_COUNTER_SETS: usize = 8;
 
 tables! {
-    /// Devices that a driver offers, as part of a pool. skiff does not allocate them.
+    /// Devices that a driver offers, as part of a pool.
     static RESOURCE_SLICE = "ResourceSlice" {
         string("apiVersion"),
         string("kind"),

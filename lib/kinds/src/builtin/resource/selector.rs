@@ -1,7 +1,7 @@
 //! Device selectors: CEL expressions over the variable `device`.
 
 use serde_json::Value;
-use skiff_cel::{CompileError, EXPRESSION_COST_LIMIT, Env, Step, Type};
+use skiff_cel::{CompileError, EXPRESSION_COST_LIMIT, Step, device};
 
 use super::device::{MAX_ATTRIBUTE_BYTES, MAX_ATTRIBUTES_AND_CAPACITIES};
 use super::rules::items;
@@ -43,8 +43,7 @@ fn expression(errors: &mut Errors, path: &Path<'_>, source: &str) {
     if source.len() > MAX_EXPRESSION_BYTES {
         return errors.too_long(path, MAX_EXPRESSION_BYTES);
     }
-    // An attribute's type is known only at run time.
-    match environment().compile(source, &[Type::Bool, Type::Dyn]) {
+    match device::compile(source) {
         Ok(program) if program.estimate_cost(&max_size) > EXPRESSION_COST_LIMIT => {
             errors.forbidden(path, "too complex, exceeds cost limit");
         }
@@ -55,18 +54,6 @@ fn expression(errors: &mut Errors, path: &Path<'_>, source: &str) {
         }
         Err(error) => errors.invalid(path, source, &error.to_string()),
     }
-}
-
-fn environment() -> Env {
-    // By domain, then by name.
-    let qualified = |value| Type::map(Type::map(value));
-    let fields = [
-        ("driver", Type::String),
-        ("allowMultipleAllocations", Type::Bool),
-        ("attributes", qualified(Type::Dyn)),
-        ("capacity", qualified(Type::Opaque("kubernetes.Quantity"))),
-    ];
-    Env::new().with_bind().variable("device", Type::object("kubernetes.DRADevice", fields))
 }
 
 /// The greatest length of the string or map at a path below `device`.

@@ -17,11 +17,11 @@ tables! {
         /// Amounts that the scheduler reserves on the node. A request that is omitted defaults to
         /// the limit.
         2: quantities("requests"),
-        /// Entries of spec.resourceClaims that the container uses. Not supported by skiff.
+        /// Entries of spec.resourceClaims that the container uses.
         3: objects("claims", &RESOURCE_CLAIM).keyed(&["name"]),
     }
 
-    /// Refers to an entry of the pod's resourceClaims. Not supported by skiff.
+    /// Refers to an entry of the pod's resourceClaims.
     static RESOURCE_CLAIM = "ResourceClaim" {
         /// Name of the entry.
         1: string("name").required(),

@@ -262,11 +262,40 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
         errors.forbidden(&path.field("persistentvolumesource"), why);
     }
     errors.immutable(&path.field("volumeMode"), new.get("volumeMode"), old.get("volumeMode"));
-    if old.get("nodeAffinity").is_some() && !is_moved {
+    let is_renamed =
+        with_current_labels(&new["nodeAffinity"], &old["nodeAffinity"]) == new["nodeAffinity"];
+    if old.get("nodeAffinity").is_some() && !is_moved && !is_renamed {
         let affinity = path.field("nodeAffinity");
         errors.immutable(&affinity, new.get("nodeAffinity"), old.get("nodeAffinity"));
     }
     errors.into_vec()
+}
+
+/// The old node affinity, in which beta labels have their current names wherever the new one has those.
+fn with_current_labels(new: &Value, old: &Value) -> Value {
+    const RENAMED: [(&str, &str); 5] = [
+        ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+        ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+        ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
+        ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
+        ("beta.kubernetes.io/os", "kubernetes.io/os"),
+    ];
+    let mut renamed = old.clone();
+    let terms = renamed.pointer_mut("/required/nodeSelectorTerms").and_then(Value::as_array_mut);
+    for (position, term) in terms.into_iter().flatten().enumerate() {
+        let new_expressions = &new["required"]["nodeSelectorTerms"][position]["matchExpressions"];
+        let expressions = term.get_mut("matchExpressions").and_then(Value::as_array_mut);
+        for (index, expression) in expressions.into_iter().flatten().enumerate() {
+            let new_key = &new_expressions[index]["key"];
+            if RENAMED
+                .iter()
+                .any(|(beta, current)| expression["key"] == *beta && new_key == current)
+            {
+                expression["key"] = new_key.clone();
+            }
+        }
+    }
+    renamed
 }
 
 /// True for the write that commits `skiff volume move`.

@@ -279,7 +279,45 @@ fn validate_status(new: &Value, old: &Value) -> Vec<FieldError> {
         let why = "may not be set on pods that are already bound to a node";
         errors.forbidden(&path.field("nominatedNodeName"), why);
     }
+    if let Some(claim) = status.get("extendedResourceClaimStatus") {
+        validate_extended_claim(
+            &mut errors,
+            &path.field("extendedResourceClaimStatus"),
+            claim,
+            &new["spec"],
+        );
+    }
     errors.into_vec()
+}
+
+fn validate_extended_claim(errors: &mut Errors, path: &Path<'_>, claim: &Value, spec: &Value) {
+    if text(claim, "resourceClaimName").is_empty() {
+        errors.required(&path.field("resourceClaimName"), "");
+    }
+    let (mappings, path) = (list(claim, "requestMappings"), path.field("requestMappings"));
+    if mappings.is_empty() {
+        errors.required(&path, "at least one request mapping is required");
+    }
+    for (index, mapping) in mappings.iter().enumerate() {
+        let [name, resource] = ["containerName", "resourceName"].map(|key| text(mapping, key));
+        let mut containers = list(spec, "initContainers").iter().chain(list(spec, "containers"));
+        let here = path.index(index);
+        match containers.find(|container| text(container, "name") == name) {
+            None => errors.invalid(
+                &here.field("containerName"),
+                name,
+                "must be the name of a container",
+            ),
+            Some(container) if container["resources"]["requests"][resource].is_null() => {
+                errors.invalid(
+                    &here.field("resourceName"),
+                    resource,
+                    "must be a resource that the container requests",
+                );
+            }
+            Some(_) => {}
+        }
+    }
 }
 
 #[cfg(test)]

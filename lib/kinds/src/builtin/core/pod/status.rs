@@ -39,11 +39,13 @@ tables! {
         13: objects("ephemeralContainerStatuses", &CONTAINER_STATUS),
         /// Deprecated. See the conditions PodResizePending and PodResizeInProgress.
         14: text("resize", "PodResizeStatus"),
-        /// Status of the pod's resource claims. Not supported by skiff.
+        /// Status of the pod's resource claims.
         15: objects("resourceClaimStatuses", &POD_RESOURCE_CLAIM_STATUS)
             .keyed(&["name"])
             .merge("name")
             .retain_keys(),
+        /// The claim that the scheduler has created for extended resources of a DeviceClass.
+        18: object("extendedResourceClaimStatus", &EXTENDED_RESOURCE_CLAIM_STATUS),
         /// Requests that the node has reserved for a pod with pod-level resources.
         19: quantities("allocatedResources"),
         /// Pod-level requests and limits in effect. They can differ from the spec during a resize.
@@ -108,7 +110,7 @@ tables! {
         12: objects("volumeMounts", &VOLUME_MOUNT_STATUS).keyed(&["mountPath"]).merge("mountPath"),
         /// User and groups that the container was started with.
         13: object("user", &CONTAINER_USER),
-        /// Health of the container's devices. Not supported by skiff.
+        /// Health of the container's devices.
         14: objects("allocatedResourcesStatus", &RESOURCE_STATUS).keyed(&["name"]).merge("name"),
         /// Signal that stops the container.
         15: text("stopSignal", "Signal").pointer(),
@@ -184,7 +186,7 @@ tables! {
         3: int64s("supplementalGroups"),
     }
 
-    /// Health of the devices of one resource. Not supported by skiff.
+    /// Health of the devices of one resource.
     static RESOURCE_STATUS = "ResourceStatus" {
         /// Name of the resource.
         1: text("name", "ResourceName").required(),
@@ -192,15 +194,35 @@ tables! {
         2: objects("resources", &RESOURCE_HEALTH).keyed(&["resourceID"]),
     }
 
-    /// Health of one device. Not supported by skiff.
+    /// Health of one device.
     static RESOURCE_HEALTH = "ResourceHealth" {
         /// ID of the device.
         1: text("resourceID", "ResourceID").required(),
         /// Healthy, Unhealthy or Unknown.
         2: text("health", "ResourceHealthStatus"),
+        /// What the device's driver reports about its health.
+        6: string("message").pointer(),
     }
 
-    /// The ResourceClaim created for a pod. Not supported by skiff.
+    /// The ResourceClaim that provides a pod's extended resources.
+    static EXTENDED_RESOURCE_CLAIM_STATUS = "PodExtendedResourceClaimStatus" {
+        /// The claim's requests for each container and resource.
+        1: objects("requestMappings", &EXTENDED_RESOURCE_REQUEST).required(),
+        /// Name of the ResourceClaim.
+        2: string("resourceClaimName").required(),
+    }
+
+    /// The request of a claim that provides one extended resource of a container.
+    static EXTENDED_RESOURCE_REQUEST = "ContainerExtendedResourceRequest" {
+        /// Name of the container.
+        1: string("containerName").required(),
+        /// Name of the extended resource.
+        2: string("resourceName").required(),
+        /// Name of the request in the claim.
+        3: string("requestName").required(),
+    }
+
+    /// The ResourceClaim created for a pod.
     static POD_RESOURCE_CLAIM_STATUS = "PodResourceClaimStatus" {
         /// Name of the entry in spec.resourceClaims.
         1: string("name").required(),

@@ -137,7 +137,7 @@ tables! {
         /// The pod is not scheduled until all of these gates are removed. Gates cannot be added
         /// after creation.
         38: objects("schedulingGates", &POD_SCHEDULING_GATE).keyed(&["name"]).merge("name"),
-        /// Claims for dynamic resource allocation. Not supported by skiff.
+        /// Claims for dynamic resource allocation.
         39: objects("resourceClaims", &POD_RESOURCE_CLAIM)
             .keyed(&["name"])
             .merge("name")
@@ -193,7 +193,7 @@ tables! {
         1: string("name").required(),
     }
 
-    /// A claim for dynamic resource allocation. Not supported by skiff.
+    /// A claim for dynamic resource allocation.
     static POD_RESOURCE_CLAIM = "PodResourceClaim" {
         /// Name that containers use for the claim.
         1: string("name").required(),
