@@ -28,10 +28,11 @@ fn add_pod(api: &FakeApi, name: &str, entry: Value) {
 
 /// Does what the scheduler does with a claim.
 fn allocate(api: &FakeApi, claim: &str, pods: &[&str], tolerations: Value) {
-    api.edit(&Target::one(&RESOURCE_CLAIMS, "shop", claim), |claim| {
+    let target = Target::one(&RESOURCE_CLAIMS, "shop", claim);
+    api.edit(&target, |claim| claim["metadata"]["finalizers"] = json!([FINALIZER]));
+    api.edit(&target.subresource("status"), |claim| {
         let result = json!({"request": "gpu", "driver": "a.test", "pool": "n1", "device": "a", "tolerations": tolerations});
         let users = pods.iter().map(|pod| json!({"resource": "pods", "name": pod, "uid": pod}));
-        claim["metadata"]["finalizers"] = json!([FINALIZER]);
         claim["status"] = json!({"allocation": {"devices": {"results": [result]}}, "reservedFor": users.collect::<Vec<_>>()});
     });
 }
@@ -44,13 +45,18 @@ fn add_user(api: &FakeApi, pod: &str, claim: &str) {
 }
 
 fn finish(api: &FakeApi, pod: &str) {
-    api.edit(&Target::one(&PODS, "shop", pod), |pod| pod["status"]["phase"] = json!("Succeeded"));
+    api.edit(&Target::one(&PODS, "shop", pod).subresource("status"), |pod| {
+        pod["status"]["phase"] = json!("Succeeded")
+    });
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_template_gives_each_pod_one_claim_until_the_pod_ends() {
     let Cluster { api, .. } = &start().await;
-    assert_eq!(api.calls("watch", &RESOURCE_SLICES), 0);
+    // Until a pod needs them, only the garbage collector watches these kinds.
+    for resource in [RESOURCE_SLICES, RESOURCE_CLAIMS, RESOURCE_CLAIM_TEMPLATES] {
+        assert_eq!(api.calls("watch", &resource), api.calls("watch", &RUNTIME_CLASSES));
+    }
     add_pod(api, "web", json!({"name": "gpu", "resourceClaimTemplateName": "gpu"}));
     settle().await;
     api.fail("patch status", &PODS, 1, skiff_proto::Status::unavailable("no leader"));

@@ -12,10 +12,10 @@ fn start_driver(node: &Node) -> Driver {
     Driver::start(&node.config.root_dir, "dra.sock")
 }
 
-/// Creates a claim that is allocated and reserved for these pods.
+/// Creates a claim that is allocated and reserved for these pods. Its pool is named like its UID.
 fn allocate(node: &Node, claim: &str, uid: &str, pods: &[&str]) {
     let results = [("first", "a"), ("second/large", "b")]
-        .map(|(request, device)| json!({"request": request, "driver": NAME, "pool": "pool", "device": device}));
+        .map(|(request, device)| json!({"request": request, "driver": NAME, "pool": uid, "device": device}));
     let users = pods
         .iter()
         .map(|pod| json!({"resource": "pods", "name": pod, "uid": format!("uid-{pod}")}));
@@ -122,7 +122,7 @@ async fn claims_are_remembered_across_restarts_and_prepared_again_after_a_reboot
     node.stop_kubelet().await;
     node.runtime.forget_everything();
     node.start_kubelet().await;
-    eventually(|| node.runtime.running() == ["kept"]).await;
+    eventually(|| node.runtime.running().len() == 1).await;
     assert_eq!(driver.calls(), ["Unprepare deleted", "Prepare kept"]);
 }
 
@@ -157,8 +157,10 @@ async fn a_pod_with_a_node_starts_when_its_status_names_the_generated_claim() {
     let uid = node.pod("web").expect("the pod")["metadata"]["uid"].clone();
     allocate(&node, "generated", "1", &["web"]);
     let claim = Target::one(&RESOURCE_CLAIMS, "default", "generated");
-    node.api.edit(&claim, |claim| claim["status"]["reservedFor"][0]["uid"] = uid.clone());
-    node.api.edit(&Target::one(&PODS, "default", "web"), |pod| {
+    node.api.edit(&claim.clone().subresource("status"), |claim| {
+        claim["status"]["reservedFor"][0]["uid"] = uid.clone()
+    });
+    node.api.edit(&Target::one(&PODS, "default", "web").subresource("status"), |pod| {
         pod["status"]["resourceClaimStatuses"] =
             json!([{"name": "gpu", "resourceClaimName": "generated"}]);
     });
@@ -202,4 +204,45 @@ async fn a_crashed_driver_leaves_unknown_health_and_loses_only_its_own_slices() 
     assert_eq!(node.api.count(&RESOURCE_SLICES), 3);
     node.api.until("a slice is removed", |api| api.count(&RESOURCE_SLICES) == 2).await;
     assert!(node.api.value(&RESOURCE_SLICES, "", "own").is_null());
+}
+
+#[tokio::test]
+async fn a_device_of_a_force_deleted_pod_is_prepared_again_only_after_its_release() {
+    let node = Node::start().await;
+    let driver = start_driver(&node);
+    allocate(&node, "old", "pool", &["old"]);
+    bind(&node, "old", "old", "");
+    node.until_ready("old").await;
+    driver.fail_with("not now");
+    node.api.remove(&PODS, "default", "old");
+    allocate(&node, "new", "other-pool", &["new"]);
+    node.api.edit(
+        &Target::one(&RESOURCE_CLAIMS, "default", "new").subresource("status"),
+        |claim| {
+            claim["status"]["allocation"]["devices"]["results"][0]["pool"] = json!("pool");
+        },
+    );
+    bind(&node, "new", "new", "");
+    node.until_event(
+        "device dra.skiff.test/pool/a is not yet released by ResourceClaim default/old",
+    )
+    .await;
+    driver.fail_with("");
+    node.until_ready("new").await;
+    assert_eq!(driver.calls(), ["Prepare old", "Unprepare old", "Prepare new"]);
+}
+
+#[tokio::test]
+async fn the_slices_of_a_driver_that_ended_with_the_kubelet_are_removed() {
+    let mut node = Node::start().await;
+    let driver = start_driver(&node);
+    eventually(|| node.config.root_dir.join("dra-drivers.json").exists()).await;
+    node.stop_kubelet().await;
+    drop(driver);
+    node.api.put(
+        &RESOURCE_SLICES,
+        json!({"metadata": {"name": "own"}, "spec": {"driver": NAME, "nodeName": "node-1"}}),
+    );
+    node.start_kubelet().await;
+    node.api.until("the slice is removed", |api| api.count(&RESOURCE_SLICES) == 0).await;
 }

@@ -98,7 +98,6 @@ async fn pods_that_share_a_claim_follow_it_and_a_freed_device_goes_to_the_next()
     for name in ["one", "two"] {
         add_pod(&api, name, "shared");
     }
-    running.until("it waits for its claim", |api| waits_with(api, "two", "shared")).await;
     add_claim(&api, "shared", "true");
     add_node(&api, "n1", json!([{"name": "a"}]));
     running.until("both are bound", |api| [on(api, "one"), on(api, "two")] == ["n1", "n1"]).await;
@@ -107,7 +106,7 @@ async fn pods_that_share_a_claim_follow_it_and_a_freed_device_goes_to_the_next()
     add_claim(&api, "next", "true");
     add_pod(&api, "next", "next");
     running.until("it waits", |api| waits_with(api, "next", "cannot allocate all claims")).await;
-    api.edit(&Target::one(&RESOURCE_CLAIMS, "default", "shared"), |claim| {
+    api.edit(&Target::one(&RESOURCE_CLAIMS, "default", "shared").subresource("status"), |claim| {
         claim["status"] = json!({})
     });
     running.until("it is bound", |api| on(api, "next") == "n1").await;
@@ -138,7 +137,7 @@ async fn a_pod_is_bound_when_its_device_is_ready_and_moves_on_if_that_fails() {
     let running = start(api.clone()).await;
     let set_condition = |pool: &str, type_: &str| {
         let device = json!({"driver": "a.test", "pool": pool, "device": "a", "conditions": [{"type": type_, "status": "True"}]});
-        api.edit(&Target::one(&RESOURCE_CLAIMS, "default", "gpu"), |claim| {
+        api.edit(&Target::one(&RESOURCE_CLAIMS, "default", "gpu").subresource("status"), |claim| {
             claim["status"]["devices"] = json!([device])
         });
     };

@@ -27,6 +27,8 @@ use crate::volume::csi::is_name;
 
 /// A driver that returns within this time keeps its ResourceSlices.
 const SLICE_GRACE: Duration = Duration::from_secs(30);
+/// When the kubelet starts, a driver that still runs registers within this time.
+const START_GRACE: Duration = Duration::from_secs(2);
 const SLICE_RETRY: Duration = Duration::from_secs(10);
 const FIRST_RECONNECT: Duration = Duration::from_millis(100);
 const LAST_RECONNECT: Duration = Duration::from_secs(5);
@@ -162,7 +164,15 @@ impl Drivers {
                         self.remove_instance(id);
                         backoff.reset();
                     } else {
-                        self.state.lock().instances.remove(&id);
+                        let mut state = self.state.lock();
+                        // It may have reported health already.
+                        if state
+                            .instances
+                            .remove(&id)
+                            .is_some_and(|gone| gone.health.next_expiry().is_some())
+                        {
+                            state.wake_followers();
+                        }
                         self.disconnected.notify_one();
                     }
                 }
@@ -236,7 +246,7 @@ impl Drivers {
     /// Deletes the node's ResourceSlices of drivers that are gone, so that no pod is sent to their
     /// devices. Start it when drivers can register.
     pub async fn remove_slices_forever(&self, api: &dyn Api, node_name: &str) {
-        self.state.lock().removals.values_mut().for_each(|at| *at = Instant::now() + SLICE_GRACE);
+        self.state.lock().removals.values_mut().for_each(|at| *at = Instant::now() + START_GRACE);
         loop {
             let next = {
                 let state = self.state.lock();

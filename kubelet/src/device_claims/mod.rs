@@ -49,6 +49,10 @@ pub enum ClaimError {
         "ResourceClaim {0} has new devices, and its driver has not unprepared the old ones yet"
     )]
     OldAllocation(String),
+    #[error(
+        "device {device} is not yet released by ResourceClaim {claim}, whose pod was force-deleted"
+    )]
+    DeviceInUse { device: String, claim: ObjectKey },
     #[error("ResourceClaim {0} is not prepared")]
     NotPrepared(String),
     #[error("DRA driver {0} is not registered on this node, or is not running")]
@@ -141,6 +145,7 @@ impl DeviceClaims {
             known => {
                 let claim = self.fetch(&key).await?;
                 let record = Record::with_pod(known, &claim, name, &pod.metadata.uid)?;
+                self.check_devices_are_free(&record)?;
                 // Otherwise a pod that never had a driver would need one to be deleted.
                 for driver in record.drivers() {
                     if !record.prepared.contains_key(&driver) {
@@ -156,6 +161,16 @@ impl DeviceClaims {
                 let devices = self.drivers.connection(&driver)?.prepare(&record).await?;
                 record.set_prepared(&driver, devices);
                 self.save(&lock, &record).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The API frees the devices of a force-deleted pod at once, while its containers still run.
+    fn check_devices_are_free(&self, new: &Record) -> Result<(), ClaimError> {
+        for other in self.records.lock().values().filter(|other| other.uid != new.uid) {
+            if let Some(device) = other.exclusive.intersection(&new.exclusive).next() {
+                return Err(ClaimError::DeviceInUse { device: device.clone(), claim: other.key() });
             }
         }
         Ok(())

@@ -20,6 +20,8 @@ pub struct Record {
     pub pods: BTreeSet<String>,
     /// The allocated devices of each driver, as `POOL/DEVICE`.
     pub allocated: BTreeMap<String, BTreeSet<String>>,
+    /// The devices that no other claim may have meanwhile, as `DRIVER/POOL/DEVICE`.
+    pub exclusive: BTreeSet<String>,
     /// What each driver that has prepared the claim has responded.
     pub prepared: BTreeMap<String, Preparation>,
 }
@@ -59,8 +61,12 @@ impl Record {
             return Err(ClaimError::NotReserved(metadata.name.clone()));
         }
         let mut allocated: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let mut exclusive = BTreeSet::new();
         for result in claim.devices() {
             let device = format!("{}/{}", result.pool, result.device);
+            if !result.admin_access && result.share_id.is_empty() {
+                exclusive.insert(format!("{}/{device}", result.driver));
+            }
             allocated.entry(result.driver.clone()).or_default().insert(device);
         }
         let mut record = match known {
@@ -76,6 +82,7 @@ impl Record {
                 name: metadata.name.clone(),
                 uid: metadata.uid.clone(),
                 allocated,
+                exclusive,
                 ..Self::default()
             },
         };

@@ -42,7 +42,9 @@ impl Claims<'_> {
     /// Like [`Self::unprepare`], until it succeeds.
     pub async fn unprepare_until_done(&self) {
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
-        while self.unprepare().await.is_err() {
+        while let Err(error) = self.unprepare().await {
+            let (name, namespace) = (&self.pod.metadata.name, &self.pod.metadata.namespace);
+            tracing::warn!(pod = name, namespace, "{error}");
             // A driver that connects ends the wait.
             let _ = tokio::time::timeout(backoff.next(), self.handle.wake.notified()).await;
         }
