@@ -75,6 +75,14 @@ pub fn admin(verb: &'static str) -> Command {
     with_cluster(|target| target.admin(verb))
 }
 
+/// [`ClusterTarget::helm`] for the cluster of this process.
+pub fn helm(namespace: &str, verb: &'static str) -> Option<Command> {
+    match CLUSTER.get() {
+        Some(target) => target.helm(namespace, verb),
+        None => ClusterTarget::default().helm(namespace, verb),
+    }
+}
+
 /// A subcommand of `skiff backup`, for the backups of this process.
 pub fn backup(verb: &'static str) -> Command {
     host("backup").words(verb).with(BACKUPS.get().unwrap_or(&Flags::default()))

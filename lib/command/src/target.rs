@@ -40,6 +40,16 @@ impl ClusterTarget {
         start(SKIFF, flags, "", verb)
     }
 
+    /// A command of Helm. `None` if Helm cannot select the cluster in the same way.
+    pub fn helm(&self, namespace: &str, verb: &'static str) -> Option<Command> {
+        let translate = |word: &String| match word.strip_prefix("--context") {
+            Some(value) => Some(format!("--kube-context{value}")),
+            None => word.starts_with("--kubeconfig").then(|| word.clone()),
+        };
+        let words = self.complete.words.iter().map(translate).collect::<Option<_>>()?;
+        Some(start("helm", &Flags { words, ..self.complete.clone() }, namespace, verb))
+    }
+
     /// Makes every command independent of defaults.
     #[must_use]
     pub fn without_defaults(self) -> Self {
@@ -51,4 +61,22 @@ impl ClusterTarget {
 fn start(program: &'static str, flags: &Flags, namespace: &str, verb: &'static str) -> Command {
     let namespace = Flags::default().value("-n", Some(namespace).filter(|name| !name.is_empty()));
     Command::new(program).with(flags).with(&namespace).words(verb)
+}
+
+#[cfg(test)]
+mod helm_tests {
+    use super::*;
+
+    #[test]
+    fn helm_gets_the_same_cluster_or_no_command() {
+        let helm = |complete: Flags| {
+            let target = ClusterTarget { complete, ..ClusterTarget::default() };
+            target.helm("shop", "rollback").map(|command| command.to_string())
+        };
+        let flags =
+            Flags::default().value("--kubeconfig", Some("/a b")).value("--context", Some("dev"));
+        let expected = "helm --kubeconfig '/a b' --kube-context dev -n shop rollback";
+        assert_eq!(helm(flags.clone()).as_deref(), Some(expected));
+        assert_eq!(helm(flags.value("--cluster", Some("other"))), None);
+    }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use serde_json::json;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::{TIMEOUT, eventually};
+use skiff_proto::grpc::dra::health::Health;
 use skiff_test_support::dra_driver::{CDI_KIND, Driver};
 
 pub const CLASS: &str = "apiVersion: resource.k8s.io/v1
@@ -102,6 +103,20 @@ fn a_pod_gets_its_device_and_why_names_each_obstacle_before() {
     cluster.wait_field(&["pod", name], "{.status.phase}", "Running", TIMEOUT);
     let script = "head -c 1 /dev/widget > /dev/null && echo $WIDGET";
     assert_eq!(cluster.skiff(&["exec", name, "--", "sh", "-c", script]), "a\n");
+    driver.report("a", Health::Unhealthy, "too hot");
+    let message = "{.status.containerStatuses[0].allocatedResourcesStatus[0].resources[0].message}";
+    cluster.wait_field(&["pod", name], message, "too hot", TIMEOUT);
+    wait_why(&cluster, name, "has the unhealthy device");
+    driver.report("a", Health::Healthy, "");
+    cluster.apply(&SLICE.replace("name: a,", "name: z,").replace("int: 1", "int: 0"));
+    wait_why(
+        &cluster,
+        name,
+        "has the device pool/a, which the driver dra.skiff.test no longer publishes",
+    );
+    cluster.skiff(&["delete", "resourceslice", "pool"]);
+    wait_why(&cluster, name, "no longer publishes the pool");
+    cluster.apply(SLICE);
     let socket = cluster.path("data/kubelet/pod-resources/kubelet.sock");
     let script = format!(
         "head -c5 /dev/zero | curl -s --noproxy '*' --http2-prior-knowledge --data-binary @- \
@@ -128,4 +143,31 @@ fn a_pod_gets_its_device_and_why_names_each_obstacle_before() {
     driver.fail_with("");
     cluster.wait_field(&["pod", "next"], "{.spec.nodeName}", "node-1", TIMEOUT);
     assert_eq!(driver.calls()[..2], [format!("Prepare {name}"), format!("Unprepare {name}")]);
+}
+
+#[test]
+fn a_class_provides_an_extended_resource_that_a_quota_counts_once() {
+    let cluster = Cluster::start("extended");
+    let quota = "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {requests.a.test/widget: 5}}}\n";
+    cluster.apply(
+        &[&CLASS.replace("spec: {", "spec: {extendedResourceName: a.test/widget, "), SLICE, quota]
+            .join("---\n"),
+    );
+    let used = |count| {
+        cluster.wait_field(
+            &["quota", "q"],
+            r"{.status.used.requests\.a\.test/widget}",
+            count,
+            TIMEOUT,
+        )
+    };
+    used("0");
+    cluster.apply("{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: c, image: web, resources: {limits: {a.test/widget: 1}}}]}}");
+    let bound =
+        "{.spec.nodeName} {.status.extendedResourceClaimStatus.requestMappings[0].containerName}";
+    cluster.wait_field(&["pod", "web"], bound, "node-1 c", TIMEOUT);
+    cluster.apply(&claim("own", 1));
+    used("2");
+    cluster.skiff(&["delete", "pod", "web"]);
+    used("1");
 }

@@ -277,6 +277,6 @@ fn every_fault_gets_its_cause_and_no_healthy_object_gets_one() {
 
     let failures = fix_all(&cluster, &cases, diagnoses);
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    expect(&cluster, "why -n bad pod/operator", 0, "has no problem");
+    expect(&cluster, "why -n bad pod/operator", 0, "No problem was found");
     expect(&cluster, "why -n bad ingress/secure", 0, "the latest responses");
 }

@@ -73,7 +73,7 @@ impl Advice {
                 format!("Resolve this error on the node, where {log} has the details.")
             }
             (Self::ResolveSandboxError, _) => {
-                format!("Change what the message names, or read {log} on the pod's node.")
+                format!("For details, read {log} on the pod's node.")
             }
             (Self::InspectSlowShutdown, _) => {
                 format!("Its grace period is over. Read {log} on its node.")
@@ -107,6 +107,7 @@ fn scheduling_fix(reason: Unschedulable, new_agent: Option<&str>) -> Option<Stri
         }
         Unschedulable::NoNodes if new_agent.is_some() => format!("Add {node}."),
         Unschedulable::NoNodes => "Join a node to the cluster.".to_owned(),
+        Unschedulable::TooManyPods if new_agent.is_some() => format!("Add {node}."),
         Unschedulable::TooManyPods => format!("Add {node}, or raise --max-pods."),
         Unschedulable::HostPort => "Use another hostPort, or a Service instead. \
              Only one pod on a node can have a host port."

@@ -1,5 +1,11 @@
 //! The parts of messages that only this crate has to recognize. `skiff_proto::phrases` has those of Kubernetes.
 
+/// In the kubelet's message for an image whose user is not known to be another than root.
+pub const RUNS_AS_ROOT: &str = "has runAsNonRoot";
+
+/// In the error for a container whose CDI device has no spec.
+pub const NO_CDI_SPEC: &str = "unresolvable CDI device";
+
 /// Why the pull of an image has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PullFailure {

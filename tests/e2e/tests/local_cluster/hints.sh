@@ -33,7 +33,7 @@ fails 'skiff cluster port add --name dev 8443:443' skiff trace https://localhost
 fails 'port add --name dev --host 5432' skiff trace host.skiff.internal:5432 --from pod/web
 
 for name in absent empty; do eventually fails "path to /host$site" skiff why pod/$name; done
-for name in shared logs; do prints 'has no problem' skiff why pod/$name; done
+for name in shared logs; do prints 'No problem was found' skiff why pod/$name; done
 eventually fails 'no ID above 65536' skiff why pod/user
 eventually prints 'FailedMount.*has no ID above 65536' skiff describe pod user
 fails 'uses port 80 for its built-in ingress' skiff why pod/port

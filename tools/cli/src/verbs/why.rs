@@ -17,16 +17,31 @@ use tokio::time::timeout;
 
 use super::tree;
 use crate::connect::{Session, explain};
-use crate::out::{out, outln};
+use crate::out::{errln, out, outln};
 use crate::{Global, machines};
 
 /// 1 is for a finding or an error, and 2 for wrong usage.
 const EXIT_UNCHECKED: i32 = 3;
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The kinds in which a name without a kind is looked up, in the order in which they are explained.
+const NAMED_KINDS: [&str; 12] = [
+    "deployments",
+    "statefulsets",
+    "daemonsets",
+    "cronjobs",
+    "jobs",
+    "pods",
+    "services",
+    "ingresses",
+    "httproutes",
+    "persistentvolumeclaims",
+    "resourceclaims",
+    "nodes",
+];
 
 #[derive(Debug, Args)]
 pub struct Why {
-    /// Object to explain: TYPE/NAME or TYPE NAME. Without it, list the root causes in the namespace
+    /// Object to explain: TYPE/NAME, TYPE NAME or only NAME. Without it, list the root causes in the namespace
     #[arg(num_args = 1..=2, value_name = "OBJECT")]
     object: Vec<String>,
     /// List the root causes in the whole cluster
@@ -95,7 +110,12 @@ impl Why {
     pub async fn run(self, session: &Session, global: &Global) -> anyhow::Result<i32> {
         let namespace = if self.all_namespaces { "" } else { &session.namespace };
         let (target, local) = (self.target(session)?, global.local.as_deref());
-        let mut checks = pin!(self.check(session, global, namespace, target));
+        let mut checks = pin!(async {
+            match (&self.object[..], target) {
+                ([name], None) => self.check_named(session, global, name).await,
+                (_, target) => self.check(session, global, namespace, target).await,
+            }
+        });
         let mut store = pin!(store(global));
         // Without a quorum, each query of the checks would wait for its timeout.
         let (store, checked) = tokio::select! {
@@ -129,14 +149,60 @@ impl Why {
         Ok(code)
     }
 
+    /// `None` without an object, and for a name without a kind.
     fn target(&self, session: &Session) -> anyhow::Result<Option<Target>> {
-        if self.object.is_empty() {
+        if self.object.is_empty() || matches!(&self.object[..], [name] if !name.contains('/')) {
             return Ok(None);
         }
         match session.catalog.asked(&self.object)?.as_slice() {
             [one] if one.names.len() == 1 => Ok(Some(session.target(&one.info, &one.names[0]))),
             _ => anyhow::bail!("specify one object, such as pod/web-0"),
         }
+    }
+
+    /// Of several objects with this name, it explains the first one that is not healthy.
+    async fn check_named(
+        &self,
+        session: &Session,
+        global: &Global,
+        name: &str,
+    ) -> anyhow::Result<(Report<'static>, Objects)> {
+        let kinds = NAMED_KINDS.iter().filter_map(|kind| session.catalog.find(kind).ok());
+        let lookups = kinds.map(|info| async move {
+            let target = session.target(info, name);
+            let found = session.api.get(&target).await;
+            found.map(|_| (format!("{}/{name}", info.kind.to_lowercase()), target))
+        });
+        let (mut found, mut error) = (Vec::new(), None);
+        for result in futures_util::future::join_all(lookups).await {
+            match result {
+                Ok(one) => found.push(one),
+                Err(status) if status.is_not_found() || status.code == 403 => {}
+                Err(status) => error = Some(status),
+            }
+        }
+        if let Some(status) = error {
+            return Err(explain(status));
+        }
+        if found.len() > 1 {
+            let names: Vec<&str> = found.iter().map(|(label, _)| label.as_str()).collect();
+            errln!(
+                "Several objects have this name: {}. The first with a problem is shown.",
+                names.join(", ")
+            );
+        }
+        let mut first = None;
+        for (_, target) in found {
+            let checked = self.check(session, global, "", Some(target)).await?;
+            if checked.0.exit_code() != 0 {
+                return Ok(checked);
+            }
+            first.get_or_insert(checked);
+        }
+        first.ok_or_else(|| {
+            let namespace = &session.namespace;
+            anyhow::anyhow!("no workload, pod, Service, Ingress, claim or node named {name:?} was found in the namespace {namespace}: specify one object, such as pod/web-0")
+        })
     }
 
     async fn check<'a>(

@@ -9,11 +9,12 @@ use skiff_proto::model::{
 };
 use skiff_proto::resource::{HORIZONTAL_POD_AUTOSCALERS, PODS};
 
+use super::manager::Manager;
 use super::{Cause, ContainerLog, Facts, Finding};
 use crate::advice::Advice;
 use crate::change::{self, age_seconds};
 use crate::fields::{Reference, ago, items, name, namespace, text, time, uid};
-use crate::finding::RecentChange;
+use crate::finding::{RecentChange, shorten};
 use crate::snapshot::GRACE;
 
 /// A pod that restarts today can fail because of yesterday's change.
@@ -22,6 +23,12 @@ const CONTEST_SECONDS: u64 = 1800;
 const CONTEST_CHANGES: usize = 3;
 const MAX_CHANGES: usize = 3;
 const MAX_ENDED_PODS: usize = 3;
+/// The objects of a chain that are read to find the tool that manages them.
+const MAX_MANAGED: usize = 4;
+const ONE_WAY_FIELDS: [&str; 3] = ["/spec/affinity", "/spec/nodeSelector", "/spec/schedulingGates"];
+/// The fields with which a workload can come to need a node that takes no pods.
+const PLACEMENT_FIELDS: [&str; 5] =
+    ["affinity", "nodeName", "nodeSelector", "replicas", "tolerations"];
 
 /// Kinds and names.
 type Related = BTreeSet<(String, String)>;
@@ -49,6 +56,22 @@ pub fn add(facts: Facts<'_>, finding: &mut Finding, affected: &[Reference]) {
     }
     let objects = Vec::from_iter(chain.iter().map(|link| &link.object).chain(affected));
     let has = |causes: &[Cause]| chain.iter().any(|link| causes.contains(&link.cause));
+    let mut roots = chain.iter().filter(|link| link.causes.is_empty());
+    let is_fault_of_nodes = roots.all(|root| root.object.kind == "Node");
+    let can_cause = |change: &Change| {
+        let is_placement =
+            |field: &FieldChange| PLACEMENT_FIELDS.iter().any(|name| field.path.contains(name));
+        !is_fault_of_nodes
+            || change.kind == "Node"
+            || has(&[Cause::Cordoned, Cause::Taint]) && change.fields.iter().any(is_placement)
+    };
+    let managed = objects.iter().filter(|object| {
+        !is_fault_of_nodes && !matches!(&*object.kind, "Pod" | "ReplicaSet" | "Node")
+    });
+    let managed = managed.take(MAX_MANAGED).find_map(|object| {
+        let (manager, kind, name) = (Manager::find(facts, object)?, &object.kind, &object.name);
+        Some(format!("{kind} {name} is managed by {manager}. {}", manager.advice()))
+    });
     let mut found: Vec<&Change> = Vec::new();
     for place in BTreeSet::from_iter(objects.iter().map(|object| &*object.namespace)) {
         let (mut related, mut first_pod) = (Related::new(), None);
@@ -92,6 +115,7 @@ pub fn add(facts: Facts<'_>, finding: &mut Finding, affected: &[Reference]) {
             change.namespace == place
                 && (is_rule(change) || related.contains(&key))
                 && seen.insert(key)
+                && can_cause(change)
                 && (change.kind != "Node"
                     || has(&[Cause::Cordoned, Cause::Taint, Cause::NoMatchingNode]))
                 && !(change.kind == "Pod" && change.verb != Change::UPDATE)
@@ -101,6 +125,7 @@ pub fn add(facts: Facts<'_>, finding: &mut Finding, affected: &[Reference]) {
     found.sort_by_key(|change| age_seconds(change, facts.now));
     finding.changes =
         found.into_iter().take(MAX_CHANGES).map(|change| recent(facts, change)).collect();
+    finding.evidence.extend(managed.map(|line| shorten(&line)));
     if !finding.changes.is_empty() {
         suspect_changes(finding);
     }
@@ -114,11 +139,29 @@ fn suspect_changes(finding: &mut Finding) {
 }
 
 fn recent(facts: Facts<'_>, change: &Change) -> RecentChange {
-    RecentChange {
-        summary: format!("{} {}", change::summary(change), ago(age_seconds(change, facts.now))),
-        details: change::details(change).into_iter().take(4).collect(),
-        undo: change::short_undo(change),
-    }
+    let Change { api_version, kind, namespace, name, .. } = change.clone();
+    let manager = match &change.manifest {
+        Some(deleted) => Manager::of(deleted),
+        None => Manager::find(facts.quiet(), &Reference { api_version, kind, namespace, name }),
+    };
+    let mut details: Vec<String> = change::details(change).into_iter().take(4).collect();
+    let undo = match manager {
+        // Kubernetes lets a pod's placement only be narrowed.
+        None if change.kind == "Pod"
+            && change.fields.iter().any(|field| {
+                ONE_WAY_FIELDS.iter().any(|start| field.pointer.starts_with(start))
+            }) =>
+        {
+            String::new()
+        }
+        None => change::short_undo(change),
+        Some(manager) => manager.undo(facts.quiet(), change).unwrap_or_else(|| {
+            details.push(format!("Undo it through {manager}."));
+            String::new()
+        }),
+    };
+    let summary = format!("{} {}", change::summary(change), ago(age_seconds(change, facts.now)));
+    RecentChange { summary, details, undo }
 }
 
 /// A field that keeps being set to the same value, so something else keeps changing it back.

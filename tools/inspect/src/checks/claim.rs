@@ -69,7 +69,10 @@ fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
             text(holder, &["name"])
         )
     } else if class != text(claim, &["spec", "storageClassName"]) {
-        format!("its StorageClass is {class:?}")
+        format!(
+            "its StorageClass is {class:?}, and the claim's is {:?}",
+            text(claim, &["spec", "storageClassName"])
+        )
     } else if !matches_selector(&claim["spec"]["selector"], volume) {
         "the claim's selector does not match its labels".to_owned()
     } else {
@@ -123,10 +126,9 @@ fn unprovisioned(facts: Facts<'_>, claim: &Value) -> Finding {
     }
     let Some(class) = class else { return waiting() };
     if let Some(message) = facts.event(claim, &["ProvisioningFailed"]) {
-        let finding = Cause::Unbound
+        return Cause::Unbound
             .at(claim, "cannot get a volume from its provisioner")
             .evidence([message]);
-        return finding.fix("Change what the message names, in the claim or in its StorageClass.");
     }
     let user = facts
         .each(&PODS, namespace(claim))

@@ -141,7 +141,7 @@ impl Container<'_> {
         let mut asides = Vec::new();
         for (clues, suspect) in suspects {
             let is_awaited = is_waiting && suspect.cause != Cause::Variable;
-            match is_awaited || clues.iter().any(|clue| output.contains(clue)) {
+            match is_awaited || clues.iter().any(|clue| super::logs::mentions(&output, clue)) {
                 true => finding = finding.because([suspect]),
                 false
                     if suspect.cause == Cause::Conflict
@@ -232,11 +232,18 @@ impl Container<'_> {
                 }
                 let causes = references::of_environment(self.facts, namespace(self.pod), self.spec);
                 self.finding(Cause::Dependency, &summary).caused_by(causes).unwrap_or_else(|| {
-                    self.finding(Cause::InvalidSetting, summary)
-                        .evidence([message])
-                        .fix("Change the field that the message names.")
+                    let finding = self.finding(Cause::InvalidSetting, summary).evidence([message]);
+                    match message.contains(crate::phrases::RUNS_AS_ROOT) {
+                        true => finding
+                            .fix("Set runAsUser to a number other than 0, or remove runAsNonRoot."),
+                        false => finding,
+                    }
                 })
             }
+            _ if message.contains(crate::phrases::NO_CDI_SPEC) => self
+                .finding(Cause::Device, format!("cannot add a device to its container {name}"))
+                .evidence([message])
+                .fix("The device's driver must write its CDI spec, also after a reboot. Check the driver's log, or create the pod again."),
             _ => self.start_error().evidence([message]),
         }
     }

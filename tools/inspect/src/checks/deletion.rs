@@ -89,6 +89,17 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
             .evidence([failure])
             .fix(format!("Repair the DRA driver on the pod's node. `{}` does not wait, but the devices stay prepared.", force()));
     }
+    // A namespace that is being deleted takes no Events.
+    if is_kind(object, "Pod")
+        && !has_ended(object)
+        && !is_recent
+        && let Some(lost) =
+            super::devices::lost(facts, object).filter(|lost| lost.cause == Cause::NoDriver)
+    {
+        return Cause::Deletion
+            .at(object, "cannot be deleted until its devices are released")
+            .because([lost]);
+    }
     if is_kind(object, "Namespace") {
         let problems = items(&object["status"]["conditions"])
             .iter()

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use skiff_devices::{Budget, Failure, Inventory, Match, Node, extended};
-use skiff_proto::device_claims::{ClaimName, Readiness, class_of_resource, readiness};
+use skiff_proto::device_claims::{ClaimName, Readiness, claims_of, class_of_resource, readiness};
 use skiff_proto::model::device::{
-    DeviceClaim, DeviceClass, DeviceOption, DeviceRequest, ResourceClaim, ResourceSlice,
+    AllocatedDevice, DeviceClaim, DeviceClass, DeviceOption, DeviceRequest, ResourceClaim,
+    ResourceSlice,
 };
 use skiff_proto::model::{PodResourceClaim, PodSpec, PodStatus};
 use skiff_proto::phrases::kubelet::FAILED_PREPARE_CLAIMS;
@@ -18,7 +19,7 @@ use skiff_proto::{Labels, Model};
 
 use super::references::{join, missing};
 use super::{Cause, Facts, Finding};
-use crate::fields::{is_terminating, name, namespace, text};
+use crate::fields::{is_terminating, items, name, namespace, text};
 
 /// The cluster's devices, and the claims that have some of them.
 struct Devices {
@@ -50,26 +51,44 @@ impl Devices {
         Some(Self { inventory, drivers, claims })
     }
 
-    /// One sentence for each claim that has this device.
-    fn users(&self, device: &Match) -> impl Iterator<Item = String> {
-        let has_device = move |claim: &&ResourceClaim| {
-            let mut results = claim.devices().iter().filter(|result| !result.admin_access);
-            results.any(|result| {
-                (&result.driver, &result.pool, &result.device)
-                    == (&device.driver, &device.pool, &device.device)
-            })
+    /// One sentence for each claim that has one of these devices. If none has, their pools' other
+    /// devices have used up the counters that they share.
+    fn users(&self, wanted: &[&Match]) -> Vec<String> {
+        let describe = |is_wanted: &dyn Fn(&Match, &AllocatedDevice) -> bool| -> Vec<String> {
+            let results = self
+                .claims
+                .iter()
+                .flat_map(|claim| claim.devices().iter().map(move |result| (claim, result)));
+            let own = results.filter(|(_, result)| {
+                !result.admin_access
+                    && wanted.iter().any(|device| {
+                        device.driver == result.driver
+                            && device.pool == result.pool
+                            && is_wanted(device, result)
+                    })
+            });
+            let sentence = |(claim, result): (&ResourceClaim, &AllocatedDevice)| {
+                let (namespace, name) = (&claim.metadata.namespace, &claim.metadata.name);
+                let pods = join(claim.status.reserved_for.iter().map(|consumer| &consumer.name));
+                format!(
+                    "Device {}/{} is allocated to ResourceClaim {namespace}/{name}. Its pods: {pods}.",
+                    result.pool, result.device
+                )
+            };
+            own.map(sentence).collect()
         };
-        self.claims.iter().filter(has_device).map(move |claim| {
-            let (namespace, name) = (&claim.metadata.namespace, &claim.metadata.name);
-            let pods = join(claim.status.reserved_for.iter().map(|consumer| &consumer.name));
-            format!(
-                "Device {} is allocated to ResourceClaim {namespace}/{name}. Its pods: {pods}.",
-                label(device)
-            )
-        })
+        let direct = describe(&|device, result| device.device == result.device);
+        if !direct.is_empty() {
+            return direct;
+        }
+        [
+            vec!["Other devices of the pool have used up a shared counter.".to_owned()],
+            describe(&|_, _| true),
+        ]
+        .concat()
     }
 
-    /// False only if it is known that no node has free devices for all the claims together.
+    /// Fails only if it is known that no node has free devices for all the claims together.
     fn may_fit(&self, facts: Facts<'_>, claims: &[&DeviceClaim]) -> Result<(), Failure> {
         let (mut budget, mut failure) = (Budget::default(), None);
         for node in facts.each(&NODES, "") {
@@ -274,7 +293,10 @@ fn shortage(
                 .fix(format!("Correct the request's selectors or capacity. `{list}` shows what the devices have."))
         });
     }
-    let wanted = usize::try_from(option.count.max(1)).unwrap_or(usize::MAX);
+    let wanted = match &*option.allocation_mode {
+        "All" => matches.len(),
+        _ => usize::try_from(option.count.max(1)).unwrap_or(usize::MAX),
+    };
     if matches.len() < wanted {
         let evidence = format!(
             "It requests {wanted}, and only these match: {}.",
@@ -292,10 +314,7 @@ fn shortage(
         return None;
     }
     if matches.iter().filter(|device| device.is_free).count() < wanted {
-        let users = matches
-            .iter()
-            .filter(|device| !device.is_free)
-            .flat_map(|device| devices.users(device));
+        let users = devices.users(&Vec::from_iter(matches.iter().filter(|device| !device.is_free)));
         let finding = at(Cause::DevicesInUse, "has too few free devices").evidence(users);
         return Some(finding.fix("Wait until those pods end, delete one of them, or add devices."));
     }
@@ -321,5 +340,59 @@ pub fn failed_preparation(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
     let node = text(pod, &["spec", "nodeName"]);
     let finding =
         Cause::Device.at(pod, "cannot start until its devices are prepared").evidence([message]);
-    Some(finding.fix(format!("Check that the DRA driver runs on node {node}, and read its log.")))
+    Some(match claims(facts, pod).iter().find(|claim| claim.status.allocation.is_none()) {
+        Some(claim) => finding
+            .evidence([format!("ResourceClaim {} is not allocated. Only the scheduler allocates devices, and nodeName skips it.", claim.metadata.name)])
+            .fix("Create the pod again, with a nodeSelector instead of nodeName."),
+        None => finding.fix(format!("Check that the DRA driver runs on node {node}, and that it accepts the claim's config. Its log has the details.")),
+    })
+}
+
+/// The claims of a pod that exist.
+fn claims(facts: Facts<'_>, pod: &Value) -> Vec<ResourceClaim> {
+    if pod["spec"]["resourceClaims"].is_null()
+        && pod["status"]["extendedResourceClaimStatus"].is_null()
+    {
+        return Vec::new();
+    }
+    let spec = PodSpec::from_value(&pod["spec"]).unwrap_or_default();
+    let status = PodStatus::from_value(&pod["status"]).unwrap_or_default();
+    let names = claims_of(&spec.resource_claims, &status).filter_map(ClaimName::get);
+    typed(names.filter_map(|claim| facts.find(&RESOURCE_CLAIMS, namespace(pod), claim)).collect())
+        .collect()
+}
+
+/// A device that the pod has, and that its driver no longer publishes.
+pub fn lost(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
+    let claims = claims(facts, pod);
+    claims.first()?;
+    let slices = facts.list(&RESOURCE_SLICES, "")?;
+    facts.checked("that its devices are published");
+    claims.iter().flat_map(ResourceClaim::devices).find_map(|AllocatedDevice { driver, pool, device, .. }| {
+        let mut own = slices.iter().filter(|slice| slice["spec"]["driver"] == *driver && slice["spec"]["pool"]["name"] == *pool).peekable();
+        let node = text(pod, &["spec", "nodeName"]);
+        if own.peek().is_none() {
+            let finding = Cause::NoDriver.at(pod, format!("has a device of the driver {driver}, which no longer publishes the pool {pool}"));
+            return Some(finding.fix(format!("Start the DRA driver on node {node}. The pod cannot end without it.")).shared(format!("{driver} {node}")));
+        }
+        let is_published = own.any(|slice| items(&slice["spec"]["devices"]).iter().any(|one| one["name"] == *device));
+        let finding = Cause::Device.at(pod, format!("has the device {pool}/{device}, which the driver {driver} no longer publishes"));
+        (!is_published).then(|| finding.fix("Check the device and its driver's log. A new pod gets another device."))
+    })
+}
+
+/// A device of the pod that its driver reports as unhealthy.
+pub fn unhealthy(pod: &Value) -> Option<Finding> {
+    let statuses = items(&pod["status"]["containerStatuses"]).iter();
+    let claims = statuses.flat_map(|status| items(&status["allocatedResourcesStatus"]));
+    let device = claims
+        .flat_map(|claim| items(&claim["resources"]))
+        .find(|device| device["health"] == "Unhealthy")?;
+    let finding = Cause::Device
+        .at(pod, format!("has the unhealthy device {}", text(device, &["resourceID"])));
+    Some(
+        finding
+            .evidence([text(device, &["message"])])
+            .fix("Check the device and its driver's log."),
+    )
 }

@@ -7,12 +7,16 @@ use skiff_proto::resource::{INGRESS_CLASSES, NODES, SECRETS, SERVICES};
 
 use super::references::missing;
 use super::{
-    Cause, Facts, Finding, component, connections, dependency, ingress_address, policy, service,
+    Cause, ContainerLog, Facts, Finding, component, connections, dependency, ingress_address,
+    policy, service,
 };
 use crate::fields::{backends, is_ready, items, name, namespace, text};
 use crate::gateway::key;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
+/// The lines of a backend's log that are shown beside server errors.
+const BACKEND_LOG_LINES: usize = 4;
+const MAX_BACKEND_LOGS: usize = 4;
 const ACME_EVENTS: [&str; 4] =
     ["CertificateFailed", "CertificateNotRequested", "AcmeNotConfigured", "SecretNotManaged"];
 
@@ -206,6 +210,34 @@ pub fn failures(facts: Facts<'_>, object: &Value) -> Option<Finding> {
         ))
     });
     let fix = "Read the pods' logs. The ingress itself returns 502 if a pod uses another protocol or closes the connection, 504 if it is too slow, and 500 if an auth-url fails.";
-    let finding = (!finding.evidence.is_empty()).then(|| finding.evidence(settings).fix(fix));
+    let finding = (!finding.evidence.is_empty())
+        .then(|| finding.evidence(settings).evidence(backend_log(facts, object)).fix(fix));
     finding.or_else(|| connections::of_route(facts, object))
+}
+
+/// The end of the log of one ready pod behind an Ingress or a route, preferably one with errors.
+fn backend_log(facts: Facts<'_>, object: &Value) -> Vec<String> {
+    let facts = facts.quiet();
+    let of_ingress =
+        backends(object).map(|to| (to, to["port"].get("name").unwrap_or(&to["port"]["number"])));
+    let of_route =
+        items(&object["spec"]["rules"]).iter().flat_map(|rule| items(&rule["backendRefs"]));
+    let pods = of_ingress.chain(of_route.map(|to| (to, &to["port"]))).filter_map(|(to, port)| {
+        let here = to["namespace"].as_str().unwrap_or(namespace(object));
+        let service = facts.find(&SERVICES, here, text(to, &["name"]))?;
+        service::ready_pods(facts, service, port).into_iter().next()
+    });
+    let logs = pods.take(MAX_BACKEND_LOGS).filter_map(|pod| {
+        let complaint = super::logs::complaint(facts, pod);
+        let is_quiet = complaint.is_none();
+        let lines = facts.log(pod, &complaint.or_else(|| ContainerLog::of_running(pod).next())?);
+        (!lines.is_empty()).then_some((is_quiet, pod, lines))
+    });
+    let Some((_, pod, lines)) = logs.min_by_key(|(is_quiet, ..)| *is_quiet) else {
+        return Vec::new();
+    };
+    let last = lines[lines.len().saturating_sub(BACKEND_LOG_LINES)..]
+        .iter()
+        .map(|line| format!("| {line}"));
+    std::iter::once(format!("The log of the pod {} ends with:", name(pod))).chain(last).collect()
 }

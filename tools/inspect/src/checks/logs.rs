@@ -9,12 +9,13 @@ use crate::fields::items;
 /// A program that has been silent for this long has stopped reporting its errors.
 const RECENT_LOG_SECONDS: i64 = 40;
 /// What programs print when a connection fails, in lowercase.
-const COMPLAINTS: [&str; 19] = [
+const COMPLAINTS: [&str; 21] = [
     "bad address",
     "can't",
     "cannot",
     "could not",
     "couldn't",
+    "econnreset",
     "enotfound",
     "error",
     "etimedout",
@@ -23,6 +24,7 @@ const COMPLAINTS: [&str; 19] = [
     "no such host",
     "not known",
     "nxdomain",
+    "refused",
     "retry",
     "timed out",
     "timeout",
@@ -49,6 +51,16 @@ fn is_success(line: &str) -> bool {
 fn is_complaint(line: &str) -> bool {
     let line = line.to_lowercase();
     COMPLAINTS.iter().any(|word| line.contains(word))
+}
+
+/// True if `clue` is in the text, and not only inside a longer word, as "lock" is in "clock".
+pub fn mentions(text: &str, clue: &str) -> bool {
+    let begins_word = |(start, _): (usize, &str)| !text[..start].ends_with(char::is_alphabetic);
+    if clue.starts_with(char::is_alphabetic) {
+        text.match_indices(clue).any(begins_word)
+    } else {
+        text.contains(clue)
+    }
 }
 
 /// True if two of a log's last four lines are errors.
@@ -81,7 +93,7 @@ pub fn failure(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
     let mut variables =
         variables::suspects(facts, pod, spec, if is_failing { &output } else { "" });
     variables.extend(is_failing.then(|| storage::suspects(facts, pod)).into_iter().flatten());
-    let is_named = |clue: &String| is_failing && output.to_lowercase().contains(clue);
+    let is_named = |clue: &String| is_failing && mentions(&output.to_lowercase(), clue);
     let variable = variables.into_iter().find(|(clues, _)| clues.iter().any(is_named));
     let is_evident = is_repeated || variable.is_some();
     let cause =
@@ -103,4 +115,19 @@ pub fn failure(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
         None => {}
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clue_begins_a_word_and_a_refused_connection_is_a_complaint() {
+        for (line, expected) in
+            [("db/lock is held", true), ("locked", true), ("blocked by the clock", false)]
+        {
+            assert_eq!(mentions(line, "lock"), expected, "{line}");
+        }
+        assert!(is_complaint("connect ECONNREFUSED 10.43.0.7:5432"));
+    }
 }

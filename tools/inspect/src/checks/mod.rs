@@ -22,6 +22,7 @@ mod ingress_address;
 mod job;
 mod local;
 mod logs;
+mod manager;
 mod node;
 mod outside;
 mod path;

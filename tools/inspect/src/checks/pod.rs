@@ -12,10 +12,13 @@ use skiff_proto::resource::{NODES, PERSISTENT_VOLUME_CLAIMS};
 use super::references::{self, missing};
 use super::{
     Cause, Facts, Finding, access, changes, claim, component, connections, container, deletion,
-    dependency, local, logs, node, outside, path, policy, scheduling, storage, usage,
+    dependency, devices, local, logs, node, outside, path, policy, scheduling, storage, usage,
 };
 use crate::fields::{condition, is_ready, is_terminating, items, name, namespace, text};
 use crate::snapshot::Filter;
+
+/// The pods of a workload whose resource claims are read, each with a request of its own.
+const MAX_PODS_WITH_DEVICES: usize = 16;
 
 /// A coarse state, for counting and coloring many pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -77,13 +80,19 @@ pub fn hidden(facts: Facts<'_>, pods: &[&Value]) -> Option<Finding> {
     if let Some((summary, causes)) = groups.into_iter().find(|(_, causes)| !causes.is_empty()) {
         return Cause::Dependency.at(pod, summary).caused_by(causes);
     }
+    pods.iter()
+        .take(MAX_PODS_WITH_DEVICES)
+        .filter_map(|pod| devices::lost(facts, pod))
+        .for_each(|finding| facts.warn(finding));
     let cut_off = path::of_pods(facts, pods).into_iter().next();
     changes::stale_configuration(facts, pod).into_iter().for_each(|finding| facts.warn(finding));
+    let whole_node = || facts.quiet().get_whole(&NODES, "", text(pod, &["spec", "nodeName"]))?;
     storage::warnings(facts, pod)
         .into_iter()
-        .chain(mixed_images(pods))
+        .chain(mixed_images(pods).or_else(|| moved_tag(whole_node()?, pod)))
         .for_each(|finding| facts.warn(finding));
     cut_off
+        .or_else(|| pods.iter().find_map(|pod| devices::unhealthy(pod)))
         .or_else(|| connections::of_ready_pods(facts, pods))
         .or_else(|| pods.iter().find_map(|pod| usage::of_ready_pod(facts, pod)))
         .or_else(|| on_the_way(facts, pod))
@@ -115,6 +124,25 @@ fn mixed_images(pods: &[&Value]) -> Option<Finding> {
                     .evidence([format!("It has {id}, and the other {first_id}.")])
                     .fix("Give each build its own tag, or use its digest.")
             })
+        })
+    })
+}
+
+/// A container keeps its image when the tag is imported or pulled again on its node.
+fn moved_tag(node: &Value, pod: &Value) -> Option<Finding> {
+    items(&pod["status"]["containerStatuses"]).iter().find_map(|status| {
+        let (image, running) = (text(status, &["image"]), text(status, &["imageID"]));
+        let (repository, _) = running.split_once('@')?;
+        let mut all = items(&node["status"]["images"]).iter().map(|known| items(&known["names"]));
+        let names = all.find(|names| names.iter().any(|name| name == image))?;
+        let mut digests = names.iter().filter_map(Value::as_str);
+        let current =
+            digests.find(|name| name.split_once('@').is_some_and(|(own, _)| own == repository))?;
+        names.iter().all(|name| name != running).then(|| {
+            Cause::Outdated
+                .at(pod, format!("runs an earlier build of {image}"))
+                .evidence([format!("It has {running}, and the tag on its node is now {current}.")])
+                .fix(changes::restart(pod))
         })
     })
 }
@@ -259,4 +287,25 @@ fn failed(facts: Facts<'_>, pod: &Value) -> Finding {
         ),
     };
     cause.at(pod, summary).evidence([text(pod, &["status", "message"])]).fix(fix)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_container_is_outdated_once_its_tag_names_another_image() {
+        let pod = json!({"status": {"containerStatuses": [{"image": "r/web:1", "imageID": "r/web@sha256:a"}]}});
+        for (names, is_outdated) in [
+            (json!(["r/web:1", "r/web@sha256:a"]), false),
+            (json!(["r/web:1", "r/web@sha256:b"]), true),
+            (json!(["r/web:2", "r/web@sha256:b"]), false),
+            (json!(["r/web:1"]), false),
+        ] {
+            let node = json!({"status": {"images": [{"names": names}]}});
+            assert_eq!(moved_tag(&node, &pod).is_some(), is_outdated, "{names}");
+        }
+    }
 }

@@ -6,12 +6,12 @@ use skiff_proto::model::{NodeSelectorTerm, PodSpec, Taint};
 use skiff_proto::phrases::scheduler::{self, Unschedulable};
 use skiff_proto::placement::{NodeTerm, tolerates};
 use skiff_proto::quota::peak;
-use skiff_proto::resource::NODES;
+use skiff_proto::resource::{NODES, PODS};
 
-use super::references::is_similar;
+use super::references::{is_similar, join};
 use super::{Cause, Facts, Finding, component, devices, host_port, node, pod};
 use crate::advice::Advice;
-use crate::fields::{condition, items, name, pairs, quantity, text};
+use crate::fields::{condition, is_terminating, items, name, pairs, quantity, text};
 
 /// The nodes that are named as evidence for one reason.
 const NAMED_NODES: usize = 3;
@@ -47,6 +47,9 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
                 .fix("Start that scheduler, or remove spec.schedulerName."),
         };
     };
+    if let Some(finding) = awaits_victims(facts, pod) {
+        return finding;
+    }
     let message = text(unscheduled, &["message"]);
     let reasons = scheduler::reasons(message);
     let finding = placement(facts, pod, &pod["spec"], "cannot be scheduled").unwrap_or_else(|| {
@@ -69,6 +72,20 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
     finding
         .evidence([scheduler::without_preemption(message)])
         .in_progress(pod["status"]["nominatedNodeName"].is_string())
+}
+
+/// The scheduler has preempted pods for this one, and they are still shutting down.
+fn awaits_victims(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
+    let node = pod["status"]["nominatedNodeName"].as_str()?;
+    let is_victim = |other: &&Value| {
+        other["spec"]["nodeName"] == node
+            && is_terminating(other)
+            && other["spec"]["priority"].as_i64() < pod["spec"]["priority"].as_i64()
+    };
+    let victims: Vec<&str> = facts.quiet().each(&PODS, "").filter(is_victim).map(name).collect();
+    let finding =
+        Cause::Starting.at(pod, format!("waits for pods of lower priority to exit on node {node}"));
+    (!victims.is_empty()).then(|| finding.evidence([format!("They are: {}.", join(victims))]))
 }
 
 /// `required` has `nodeSelectorTerms`, or is null.

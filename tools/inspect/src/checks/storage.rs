@@ -11,7 +11,7 @@ use crate::fields::{is_ready, items, name, namespace, text, time};
 use crate::snapshot::GRACE;
 
 /// What programs print when another process holds their data, in lowercase.
-const LOCK_ERRORS: [&str; 3] = ["lock", "already in use", "already running"];
+const LOCK_ERRORS: [&str; 4] = ["lock", "flock", "already in use", "already running"];
 
 fn claims<'a>(facts: Facts<'a>, pod: &Value) -> Vec<&'a Value> {
     let find =

@@ -414,7 +414,9 @@ fn an_unmet_requirement_is_the_cause_only_for_a_container_that_needs_it() {
         advice(&pod, &node, false)
     };
     assert!(advise("no memory controller").contains("Apply that fix on the node"));
-    assert!(advise("image will run as root").contains("Change the field"));
+    assert!(
+        advise("container has runAsNonRoot and image will run as root").contains("Set runAsUser")
+    );
 }
 
 #[test]
@@ -574,4 +576,15 @@ fn a_program_that_cannot_start_has_the_same_cause_with_runc_and_crun() {
         let cause = "!web has a directory at /v, where it expects a file";
         check(&failed("/v", error), &[], 60, &format!("{start} > {cause}"));
     }
+}
+
+#[test]
+fn a_nominated_pod_waits_for_its_victims() {
+    let unschedulable = json!({"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available: 1 Insufficient cpu."});
+    let status =
+        json!({"phase": "Pending", "nominatedNodeName": "n1", "conditions": [unschedulable]});
+    let pod = object("Pod", "high", json!({"spec": {"priority": 9}, "status": status}));
+    let victim = json!({"metadata": {"deletionTimestamp": START}, "spec": {"priority": 0, "nodeName": "n1"}});
+    let others = [(PODS, object("Pod", "low", victim))];
+    check(&pod, &others, 5, "high waits for pods of lower priority to exit on node n1");
 }

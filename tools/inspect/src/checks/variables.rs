@@ -10,7 +10,9 @@ use super::{Cause, Facts, Finding, changes};
 use crate::fields::{ValueShape, items, name, namespace, text};
 
 /// What programs print when they reject a value or a login, in lowercase.
-pub const REJECTIONS: [&str; 12] = [
+pub const REJECTIONS: [&str; 14] = [
+    "noauth",
+    "unauth",
     "401",
     "403",
     "access denied",
@@ -175,7 +177,9 @@ pub fn suspects(
         if let Some(host) = ["localhost", "127.0.0.1"].into_iter().find(|host| text.contains(host))
         {
             let is_refused = log.lines().any(|line| {
-                (line.contains("efused") || line.to_lowercase().contains("failed to connect"))
+                ["refused", "failed to connect"]
+                    .iter()
+                    .any(|word| line.to_lowercase().contains(word))
                     && (line.contains(host) || line.contains("127.0.0.1"))
             });
             if is_refused && pod["spec"]["hostNetwork"] != true {

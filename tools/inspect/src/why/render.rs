@@ -5,6 +5,8 @@ use crate::fields::Reference;
 use crate::finding::{chain, chain_with_label, label, line, render};
 
 const NAMED_OBJECTS: usize = 5;
+const NEVER_CHECKED: &str =
+    "This does not show that your application gives correct results: no request was sent to it.";
 
 fn unchecked(all: &[String]) -> String {
     all.iter().map(|what| line(1, format!("Not checked: {what}"))).collect()
@@ -31,7 +33,11 @@ impl Diagnosis {
                     "{object} is not being deleted, which is all that is checked for this kind."
                 ),
             ),
-            (None, Verdict::Healthy) => line(0, format!("{object} has no problem.")) + &checked,
+            (None, Verdict::Healthy) => {
+                line(0, format!("No problem was found in {object}."))
+                    + &checked
+                    + &line(1, NEVER_CHECKED)
+            }
             (None, Verdict::Warning) => {
                 line(0, format!("{object} is not known to fail, but has a warning.")) + &checked
             }
@@ -78,6 +84,7 @@ impl Survey {
             (_, count) => format!("{count} problems found in {scope}"),
         };
         out + &line(0, format!("{result}. Objects checked: {}.", self.objects))
+            + &if self.verdict == Verdict::Healthy { line(1, NEVER_CHECKED) } else { String::new() }
             + &unchecked(&self.unchecked)
     }
 }
