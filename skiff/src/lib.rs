@@ -153,11 +153,14 @@ async fn dispatch(mut cli: Cli, line: &CommandLine) -> anyhow::Result<i32> {
         Command::Image(args) => {
             admin::image::run(&cli.global, args, local.is_some(), &kubelet_tools::NodeRuntime).await
         }
-        Command::Check(args) if args.rootless => local_cluster::check().await,
+        Command::Check(args) if args.rootless => local_cluster::check(args.output).await,
         Command::Check(args) if local.is_some() => {
-            Ok(admin::check::run_pods(&cli.global, args.node_name()).await)
+            Ok(admin::check::run_pods(&cli.global, args.node_name(), args.output).await)
         }
-        Command::Check(args) => Ok(admin::check::run(&cli.global, args.request()?).await),
+        Command::Check(args) => {
+            let output = args.output;
+            Ok(admin::check::run(&cli.global, args.request()?, output).await)
+        }
         Command::Cleanup(args) => {
             skiff_kit::telemetry::init("warn");
             admin::cleanup::run(args.node()?, args.data).await

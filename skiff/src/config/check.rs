@@ -32,8 +32,10 @@ pub struct CheckArgs {
     #[arg(long)]
     pods: bool,
     /// Check what `skiff cluster` needs instead, by creating a temporary cluster
-    #[arg(long, exclusive = true)]
+    #[arg(long, conflicts_with_all = ["config", "data_dir", "skip_ports", "pods", "server", "MachineArgs", "PodRangeArgs", "BackendArgs", "ServiceArgs", "RuleArgs"])]
     pub rootless: bool,
+    #[command(flatten)]
+    pub output: skiff_admin::output::OutputArgs,
     /// URL of the server that this machine will join, such as `https://HOST:6443`
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     server: Vec<String>,

@@ -6,7 +6,16 @@ use skiff_admin::cleanup::Node;
 use super::{ServerArgs, ServerConfig};
 use crate::kubelet_tools::StoppedKubelet;
 
+/// The command accepts all flags of a server, so that it finds the same node. Its help lists only these.
+const LISTED_FLAGS: [&str; 5] = ["config", "data", "data-dir", "log-dir", "run-dir"];
+
+fn hide_unless_listed(arg: clap::Arg) -> clap::Arg {
+    let is_listed = arg.get_long().is_some_and(|flag| LISTED_FLAGS.contains(&flag));
+    arg.hide(!is_listed)
+}
+
 #[derive(Debug, Args)]
+#[command(mut_args = hide_unless_listed)]
 pub struct CleanupArgs {
     #[command(flatten)]
     server: ServerArgs,

@@ -44,6 +44,7 @@ pub const LAYOUT: Layout = Layout {
     ],
     examples: EXAMPLES,
     usages: crate::global_flags::USAGES,
+    local_names: Some(skiff_local::local_cluster::names),
 };
 
 #[rustfmt::skip]
@@ -65,6 +66,7 @@ const EXAMPLES: &[Example] = &[
     ("check", "Check a host before it joins a cluster", "--server https://192.0.2.10:6443"),
     ("cleanup", "Remove the containers and network setup, but keep the data", ""),
     ("cleanup", "Remove the data as well", "--data"),
+    ("cleanup", "Repeat the flags with which the server ran", "--data-dir /srv/skiff --node-name edge"),
     ("token", "Print the command that joins an agent", "create --print-join-command"),
     ("token", "Create a token for another server, valid for one hour", "create --role server --ttl 1h"),
     ("member", "Remove a server that will not come back", "remove server-3"),

@@ -96,3 +96,53 @@ fn the_version_flag_prints_the_version() {
     let output = result.expect_err("the version").to_string();
     assert_eq!(output, format!("skiff {}\n", env!("CARGO_PKG_VERSION")));
 }
+
+#[test]
+fn common_slips_get_a_fitting_tip() {
+    for (line, tip) in [
+        ("gte pods", "a similar subcommand exists: 'get'"),
+        ("create cluster", "cluster create'"),
+        ("cluster create --workers 2", "use '--agents N'"),
+        ("cluster shell dev server-1", "use '--name dev'"),
+        ("cluster nodes dev", "use '--name dev'"),
+        ("apply web.yaml", "use '-f web.yaml'"),
+    ] {
+        let words: Vec<_> = ["skiff"].into_iter().chain(line.split(' ')).map(Into::into).collect();
+        let error = skiff_cli::try_parse::<Cli>(&LAYOUT, &words).expect_err(line).to_string();
+        assert!(error.contains(tip) && error.matches("tip:").count() == 1, "{line}: {error}");
+    }
+}
+
+#[test]
+fn related_commands_accept_the_same_verbs_and_json() {
+    for line in [
+        "snapshot create",
+        "snapshot verify a",
+        "snapshot rm a",
+        "backup save a",
+        "backup status a",
+        "backup remove a",
+        "token ls -o json",
+        "token remove a",
+        "member delete a",
+        "member list -o json",
+        "image delete a",
+        "cluster rm a",
+        "status -o json",
+        "check -o json",
+        "check --rootless -o json",
+        "volume trash -o json",
+        "snapshot list -o json",
+        "cert list -o json",
+        "secrets-encrypt status -o json",
+    ] {
+        Cli::try_parse_from(["skiff"].into_iter().chain(line.split(' '))).expect(line);
+    }
+}
+
+#[test]
+fn cleanup_accepts_the_flags_of_a_server_but_lists_few() {
+    let text = help(&["cleanup", "--help"]);
+    assert!(text.contains("--data-dir <") && !text.contains("--cluster-cidr"), "{text}");
+    Cli::try_parse_from(["skiff", "cleanup", "--cluster-cidr", "10.1.0.0/16"]).expect("parses");
+}

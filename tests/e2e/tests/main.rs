@@ -71,4 +71,5 @@ mod trace;
 mod updown;
 mod webhooks;
 mod why;
+mod why_advice;
 mod workloads;

@@ -45,15 +45,18 @@ pub struct BackupArgs {
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
     /// Back up the cluster and the skiff-local volumes of all nodes
+    #[command(visible_alias = "save")]
     Create(CreateArgs),
     /// List the finished backups, with the newest last
     #[command(alias = "ls")]
     List(ListArgs),
     /// Read and check every part of a backup, without restoring it
+    #[command(alias = "status")]
     Verify(VerifyArgs),
     /// Restore a backup on a new server, or lost claims, a namespace, an object or a claim in a running cluster
     Restore(RestoreArgs),
     /// Delete backups, also unfinished ones
+    #[command(aliases = ["rm", "remove"])]
     Delete(DeleteArgs),
     /// Free the space of the data that no backup uses
     Prune(PruneArgs),

@@ -26,6 +26,7 @@ use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::grpc::join::{ChangeAuthoritiesRequest, RevokeRequest};
 
 use crate::node_dirs::NodeDirArgs;
+use crate::output::{OutputArgs, print_items};
 
 /// Below the data folder: of a server, and of an agent.
 const FOLDERS: [&str; 2] = ["tls", "agent"];
@@ -48,7 +49,7 @@ pub struct CertArgs {
 enum Cert {
     /// List this machine's certificates, with their renewal and expiry times
     #[command(alias = "ls")]
-    List,
+    List(OutputArgs),
     /// Renew this machine's certificates now, for example after a key was exposed
     Rotate,
     /// Replace the cluster's CA without downtime. The first run adds a new CA and renews all
@@ -74,9 +75,9 @@ struct RotateCa {
 
 pub async fn run(global: &Global, args: CertArgs) -> anyhow::Result<i32> {
     match &args.command {
-        Cert::List => {
+        Cert::List(output) => {
             args.dirs.check_known()?;
-            list(&args.dirs.data_dir())?;
+            list(&args.dirs.data_dir(), *output)?;
         }
         Cert::Rotate => {
             args.dirs.check_known()?;
@@ -112,12 +113,24 @@ fn certificates(data_dir: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     Ok(found)
 }
 
-fn list(data_dir: &Path) -> anyhow::Result<()> {
-    let (mut rows, mut both) = (Vec::new(), false);
+fn describe(path: &Path, text: &str, is_previous: bool) -> anyhow::Result<serde_json::Value> {
+    let der = CertificateDer::from_pem_slice(text.as_bytes())
+        .map_err(|error| anyhow::anyhow!("cannot parse {}: {error:?}", path.display()))?;
+    let (subject, expires) = (peer(&der)?, Timestamp::seconds(expires_at(text)?));
+    let renews = if is_authority(path) { None } else { Some(Timestamp::seconds(renew_at(text)?)) };
+    Ok(serde_json::json!({
+        "name": path.file_stem().unwrap_or_default().to_string_lossy(), "previous": is_previous,
+        "subject": subject.common_name, "groups": subject.organizations, "renews": renews, "expires": expires,
+    }))
+}
+
+fn list(data_dir: &Path, output: OutputArgs) -> anyhow::Result<()> {
+    let (mut rows, mut items, mut both) = (Vec::new(), Vec::new(), false);
     for (path, text) in certificates(data_dir)? {
         let mut all = pki::certificates(&text);
         let first = all.next().unwrap_or_default();
         rows.push(row(&path, &first, SystemTime::now())?);
+        items.push(describe(&path, &first, false)?);
         if !is_authority(&path) {
             continue;
         }
@@ -127,8 +140,13 @@ fn list(data_dir: &Path) -> anyhow::Result<()> {
             let mut row = row(&path, &before, SystemTime::now())?;
             row[0] += " (previous)";
             rows.push(row);
+            items.push(describe(&path, &before, true)?);
             both = true;
         }
+    }
+    if output.is_json() {
+        print_items(items);
+        return Ok(());
     }
     let header = ["CERTIFICATE", "SUBJECT", "GROUP", "RENEWS", "EXPIRES", "TTL"];
     print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
@@ -287,7 +305,7 @@ async fn rotate(data_dir: &Path, run_dir: &Path) -> anyhow::Result<()> {
         );
         tokio::time::sleep(PAUSE).await;
     }
-    list(data_dir)
+    list(data_dir, OutputArgs::default())
 }
 
 async fn revoke(global: &Global, users: &[String]) -> anyhow::Result<()> {

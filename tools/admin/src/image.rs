@@ -11,7 +11,7 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 pub use skiff_backup::volumes::format_bytes;
 use skiff_cli::out::{print, tell};
 use skiff_registry::stored::short_id;
@@ -19,6 +19,7 @@ use skiff_registry::stored::short_id;
 use self::remote::NodeArgs;
 use crate::image_store::{Runtime, Settings};
 use crate::node_dirs::NodeDirArgs;
+pub use crate::output::Format;
 use crate::registries::RegistryArgs;
 
 const DEFAULT_SOCKET: &str = "/run/skiff/containerd/containerd.sock";
@@ -33,11 +34,6 @@ pub struct ImageArgs {
     containerd_address: Option<PathBuf>,
     #[command(flatten)]
     dirs: NodeDirArgs,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum Format {
-    Json,
 }
 
 #[derive(Debug, Subcommand)]
@@ -71,7 +67,7 @@ enum Image {
         registries: RegistryArgs,
     },
     /// Remove images from this node, or from nodes of the cluster
-    #[command(alias = "rm")]
+    #[command(aliases = ["rm", "delete"])]
     Remove {
         #[command(flatten)]
         names: Names,

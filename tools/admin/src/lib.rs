@@ -11,6 +11,7 @@ mod image_pull;
 pub mod image_store;
 pub mod member;
 pub mod node_dirs;
+pub mod output;
 pub mod registries;
 mod restored_settings;
 pub mod s3;

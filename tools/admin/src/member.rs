@@ -19,6 +19,8 @@ use skiff_proto::grpc::etcdserverpb::{
     Member, MemberListRequest, MemberRemoveRequest, StatusRequest,
 };
 
+use crate::output::{OutputArgs, print_items};
+
 #[derive(Debug, Args)]
 pub struct MemberArgs {
     #[command(subcommand)]
@@ -35,8 +37,9 @@ pub struct MemberArgs {
 enum Verb {
     /// List the servers with their peer addresses, and show the leader
     #[command(alias = "ls")]
-    List,
+    List(OutputArgs),
     /// Remove a server from the cluster permanently. If it is running, it stops
+    #[command(aliases = ["rm", "delete"])]
     Remove {
         /// Name or ID of the server
         name: String,
@@ -47,7 +50,10 @@ pub async fn run(args: MemberArgs) -> anyhow::Result<i32> {
     let store = args.store()?;
     let (members, leader) = members(&store).await?;
     match args.command {
-        Verb::List => {
+        Verb::List(output) if output.is_json() => print_items(members.iter().map(|member| {
+            serde_json::json!({"name": member.name, "id": format!("{:x}", member.id), "role": role(member, leader), "peerURLs": member.peer_ur_ls})
+        })),
+        Verb::List(_) => {
             let rows: Vec<_> = members.iter().map(|member| row(member, leader)).collect();
             let header = ["NAME", "ID", "ROLE", "PEER URL"];
             print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
@@ -96,13 +102,17 @@ async fn members(store: &Arc<Dialer>) -> anyhow::Result<(Vec<Member>, u64)> {
     Ok((members, status.leader))
 }
 
-fn row(member: &Member, leader: u64) -> Vec<String> {
-    let name = if member.name.is_empty() { "<never started>" } else { &member.name };
-    let role = match (member.id == leader, member.is_learner) {
+fn role(member: &Member, leader: u64) -> &'static str {
+    match (member.id == leader, member.is_learner) {
         (true, _) => "leader",
         (_, true) => "learner",
         _ => "follower",
-    };
+    }
+}
+
+fn row(member: &Member, leader: u64) -> Vec<String> {
+    let name = if member.name.is_empty() { "<never started>" } else { &member.name };
+    let role = role(member, leader);
     vec![name.to_owned(), format!("{:x}", member.id), role.to_owned(), member.peer_ur_ls.join(",")]
 }
 

@@ -14,6 +14,7 @@ use skiff_store::kv::Kv;
 use skiff_store::remote::Remote;
 use tokio::time::{Instant, timeout_at};
 
+use crate::output::{OutputArgs, print_json};
 use crate::store_client::StoreClientArgs;
 
 #[derive(Debug, Args)]
@@ -25,7 +26,12 @@ pub struct SecretsEncryptArgs {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Show the active key, and count the Secrets that are encrypted with it
-    Status(StoreClientArgs),
+    Status {
+        #[command(flatten)]
+        output: OutputArgs,
+        #[command(flatten)]
+        store: StoreClientArgs,
+    },
     /// Encrypt all existing and future Secrets
     Enable(ChangeArgs),
     /// Generate a new key, send it to all servers, and re-encrypt all Secrets with it
@@ -45,7 +51,9 @@ struct ChangeArgs {
 
 pub async fn run(SecretsEncryptArgs { command }: SecretsEncryptArgs) -> anyhow::Result<i32> {
     let change = match &command {
-        Command::Status(store) => return status(&*Remote::connect(store.options()?).await?).await,
+        Command::Status { output, store } => {
+            return status(&*Remote::connect(store.options()?).await?, *output).await;
+        }
         Command::Enable(change) | Command::RotateKeys(change) | Command::Disable(change) => change,
     };
     let timeout = change.timeout.positive().context("--timeout must not be negative")?;
@@ -71,7 +79,7 @@ pub async fn run(SecretsEncryptArgs { command }: SecretsEncryptArgs) -> anyhow::
         }
     }
     wait(&*kv, timeout, &change.store).await?;
-    status(&*kv).await
+    status(&*kv, OutputArgs::default()).await
 }
 
 async fn wait(kv: &dyn Kv, timeout: Duration, store: &StoreClientArgs) -> anyhow::Result<()> {
@@ -108,7 +116,7 @@ fn describe(step: Step) -> Option<String> {
     })
 }
 
-async fn status(kv: &dyn Kv) -> anyhow::Result<i32> {
+async fn status(kv: &dyn Kv, output: OutputArgs) -> anyhow::Result<i32> {
     let cluster = Stored::read(kv).await?.cluster;
     let active = cluster.state.active.as_deref();
     let (mut current, mut older, mut unencrypted, mut pages) = (0, 0, 0, Pages::new());
@@ -120,6 +128,13 @@ async fn status(kv: &dyn Kv) -> anyhow::Result<i32> {
                 Some(_) => older += 1,
             }
         }
+    }
+    if output.is_json() {
+        print_json(&serde_json::json!({
+            "enabled": active.is_some(), "activeKey": active, "inProgress": describe(cluster.step()),
+            "secrets": {"withActiveKey": current, "withOtherKeys": older, "unencrypted": unencrypted},
+        }));
+        return Ok(0);
     }
     print(format_args!(
         "encryption:  {}\nactive key:  {}\nin progress: {}\nSecrets:     {current} with the active key, {older} with \

@@ -22,6 +22,7 @@ use skiff_proto::{Timestamp, duration};
 use skiff_store::{Config, Identity, InitialMember, SnapshotStatus};
 use tokio::task::spawn_blocking;
 
+use crate::output::{OutputArgs, print_items};
 use crate::restored_settings;
 use crate::s3::{S3Args, ServerFile, ServerKeys};
 use crate::store_client::{StoreClientArgs, data_dir_flag};
@@ -35,17 +36,25 @@ pub struct SnapshotArgs {
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
     /// Save a running store and the cluster's CAs and keys to a file or a bucket
+    #[command(visible_alias = "create")]
     Save(SaveArgs),
     /// Create the data directory of a new cluster from a snapshot
     Restore(RestoreArgs),
     /// Verify a snapshot and summarize its contents
+    #[command(visible_alias = "verify")]
     Status(StatusArgs),
     /// List the snapshots in the snapshot directory or a bucket
     #[command(alias = "ls")]
-    List(PlaceArgs),
+    List {
+        #[command(flatten)]
+        output: OutputArgs,
+        #[command(flatten)]
+        place: PlaceArgs,
+    },
     /// Delete all but the newest snapshots of each server of this cluster
     Prune(PruneArgs),
     /// Delete snapshots from the snapshot directory or a bucket
+    #[command(aliases = ["rm", "remove"])]
     Delete(DeleteArgs),
 }
 
@@ -171,7 +180,9 @@ pub async fn run(args: SnapshotArgs, server: ServerFile) -> anyhow::Result<i32> 
         SnapshotCommand::Status(args) => {
             spawn_blocking(move || show_status(args, server)).await??
         }
-        SnapshotCommand::List(place) => spawn_blocking(move || list(&place, server)).await??,
+        SnapshotCommand::List { output, place } => {
+            spawn_blocking(move || list(&place, output, server)).await??
+        }
         SnapshotCommand::Prune(PruneArgs { snapshot_retention, cluster_id, place }) => {
             let owner = cluster_id.map_or_else(|| owner(&place.data_dir), Owner::Cluster);
             delete(place, server, move |stored| {
@@ -406,15 +417,24 @@ fn restore(args: RestoreArgs, server: ServerFile) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn list(args: &PlaceArgs, server: ServerFile) -> anyhow::Result<()> {
+fn list(args: &PlaceArgs, output: OutputArgs, server: ServerFile) -> anyhow::Result<()> {
     let target = args.existing(server)?.check_mounted(&args.data_dir)?;
     let mut entries: Vec<_> =
         stored_snapshots(&target)?.map(|entry| (Name::parse(&entry.name), entry)).collect();
     // A restore raises the revision, so the newest snapshot is last, whatever the clocks showed.
     entries.sort_by_key(|(name, entry)| (name.as_ref().map(|name| name.revision), entry.modified));
+    let created = |name: Option<Name>, entry: &target::Entry| {
+        name.and_then(|name| Timestamp::from_unix(name.time))
+            .unwrap_or(Timestamp::seconds(entry.modified))
+    };
+    if output.is_json() {
+        print_items(entries.into_iter().map(|(name, entry)| {
+            serde_json::json!({"name": entry.name, "location": target.location(&entry.name), "sizeBytes": entry.bytes, "created": created(name, &entry)})
+        }));
+        return Ok(());
+    }
     let row = |(name, entry): (Option<Name>, target::Entry)| {
-        let time = name.and_then(|name| Timestamp::from_unix(name.time));
-        let age = time.unwrap_or(Timestamp::seconds(entry.modified)).elapsed_at(SystemTime::now());
+        let age = created(name, &entry).elapsed_at(SystemTime::now());
         vec![entry.name, format!("{}Ki", entry.bytes.div_ceil(1024)), duration::human(age)]
     };
     let rows: Vec<_> = entries.into_iter().map(row).collect();

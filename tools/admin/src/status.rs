@@ -2,7 +2,8 @@
 //! can be written, and it says what to do.
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::print;
 use skiff_cli::{Global, machines, table};
@@ -20,12 +21,55 @@ use skiff_proto::node::conditions::POLICY_UNAVAILABLE;
 use skiff_proto::resource::NODES;
 use skiff_proto::status::reason;
 
+use crate::output::{OutputArgs, print_json};
+
 #[derive(Debug, Args)]
-pub struct StatusArgs {}
+pub struct StatusArgs {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// What the command has found. Text is printed at once, because later steps may wait for a timeout.
+#[derive(Default, Serialize)]
+struct Report {
+    #[serde(skip)]
+    is_json: bool,
+    healthy: bool,
+    writable: bool,
+    servers: Vec<Value>,
+    /// `None` if their status is unknown.
+    nodes: Option<Vec<Value>>,
+    findings: Vec<why::Finding>,
+    warnings: Vec<why::Finding>,
+    /// The lines of the text output.
+    messages: Vec<String>,
+}
+
+impl Report {
+    fn say(&mut self, text: std::fmt::Arguments<'_>) {
+        if self.is_json {
+            self.messages.extend(
+                text.to_string().lines().filter(|line| !line.is_empty()).map(str::to_owned),
+            );
+        } else {
+            print(text);
+        }
+    }
+}
+
+pub async fn run(global: &Global, args: &StatusArgs) -> anyhow::Result<i32> {
+    let mut report = Report { is_json: args.output.is_json(), ..Report::default() };
+    let code = check(global, &mut report).await?;
+    if report.is_json {
+        report.healthy = code == 0;
+        print_json(&json!(report));
+    }
+    Ok(code)
+}
 
 /// Returns 1 if nothing can be written, if a server or a node is down, if a built-in component
 /// cannot do its job, if a claim has no data, or if a certificate has expired that skiff cannot renew.
-pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
+async fn check(global: &Global, report: &mut Report) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
         Err(status) if status.is(reason::NOT_FOUND) => None,
@@ -37,20 +81,26 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     });
     if let Some(servers) = servers {
         let rows: Vec<_> = servers.iter().map(row).collect();
+        let describe = |server: &Server| {
+            json!({"name": server.name, "peerURL": server.address, "version": server.version, "votes": server.votes,
+                "healthy": is_healthy(server), "state": state(server)})
+        };
+        report.servers = servers.iter().map(describe).collect();
         let header = ["SERVER", "PEER URL", "VERSION", "STATE"];
         let local = global.local.as_ref();
         let verdict =
             local.map_or_else(|| verdict(&servers), |local| local_verdict(&servers, local));
-        print(format_args!("{}\n{verdict}\n", table::layout(&header, &rows, true)));
+        report.say(format_args!("{}\n{verdict}\n", table::layout(&header, &rows, true)));
     }
     let write_error = if has_quorum { machines::write_error(global).await? } else { None };
     if let Some(error) = &write_error {
-        print(format_args!("The store rejects writes: {error}\n"));
+        report.say(format_args!("The store rejects writes: {error}\n"));
     }
     let writes = has_quorum && write_error.is_none();
+    report.writable = writes;
     if !writes {
         // A server that started without a quorum serves nothing else.
-        print(format_args!(
+        report.say(format_args!(
             "Node status is unknown: nodes cannot report it until writes resume.\n"
         ));
         return Ok(1);
@@ -61,13 +111,18 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Ok(nodes) => {
             // A user who may not read Leases sees the stored conditions.
             let silent = machines::silent_since_restore(global, &*api).await.unwrap_or_default();
-            print(format_args!("{}\n", of_nodes(nodes, &silent)));
+            report.say(format_args!("{}\n", of_nodes(nodes, &silent)));
+            let describe = |node: &Node| {
+                let ready = node.is_ready() && !silent.contains(&node.metadata.name);
+                json!({"name": node.metadata.name, "ready": ready, "conditions": Vec::from_iter(problems(node))})
+            };
+            report.nodes = Some(nodes.iter().map(describe).collect());
             for node @ Node { metadata, .. } in nodes {
                 for condition in problems(node) {
-                    print(format_args!("Node {} has {condition}.\n", metadata.name));
+                    report.say(format_args!("Node {} has {condition}.\n", metadata.name));
                 }
                 if let Some(address) = rejected_address(node) {
-                    print(format_args!(
+                    report.say(format_args!(
                         "Node {}: rejected a clone of its agent at {address} in the last ten minutes. If \
                          that host is still a copy, reset it and join it with another name.\n",
                         metadata.name
@@ -75,7 +130,7 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
                 }
             }
         }
-        Err(status) => print(format_args!("Cannot list nodes: {status}\n")),
+        Err(status) => report.say(format_args!("Cannot list nodes: {status}\n")),
     }
     let (((findings, notes), examined), _) = why::resolve(&api, global.local.as_ref(), |facts| {
         let nodes = facts.list(&NODES, "").unwrap_or_default();
@@ -85,55 +140,63 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     })
     .await;
     for finding in &findings {
-        print(format_args!("{}", why::render(finding)));
+        report.say(format_args!("{}", why::render(finding)));
         has_failure |= finding.cause != Cause::NodePressure;
     }
-    has_failure |= print_server_conditions(&*api, &examined).await;
+    report.findings = findings;
+    has_failure |= print_server_conditions(report, &*api, &examined).await;
     let kubeconfig = connect::who(global)?.server;
     let mut expiry =
         skiff_inspect::expiry::check(&*api, &kubeconfig, global.local.as_deref()).await;
     expiry.warnings.extend(notes.warnings.into_iter().filter(|found| found.cause == Cause::Expiry));
-    has_failure |= print_expiry(&expiry);
+    has_failure |= print_expiry(report, &expiry);
+    report.findings.extend(expiry.failures);
+    report.warnings = expiry.warnings;
     for what in notes.unchecked {
-        print(format_args!("Not checked: {}\n", what.replace(char::is_control, " ")));
+        report.say(format_args!("Not checked: {}\n", what.replace(char::is_control, " ")));
     }
     let claims = claim_data::check(&*api, Restore { is_local: global.local.is_some() }).await;
     has_failure |= !claims.failures.is_empty();
     for line in claims.failures.iter().chain(&claims.warnings) {
-        print(format_args!("{line}\n"));
+        report.say(format_args!("{line}\n"));
     }
     match skiff_inspect::backups::read(&*api).await {
         Ok(summary) => {
             has_failure |= !summary.failures.is_empty();
-            print(format_args!("{}\n", [summary.backups, summary.failures].concat().join("\n")))
+            report
+                .say(format_args!("{}\n", [summary.backups, summary.failures].concat().join("\n")))
         }
-        Err(status) => print(format_args!("Cannot read the record of backups: {status}\n")),
+        Err(status) => report.say(format_args!("Cannot read the record of backups: {status}\n")),
     }
     match skiff_cluster::manifests::kept::read(&*api).await {
-        Ok(records) => print(format_args!("{}", kept_objects(records.into_values().flatten()))),
-        Err(status) => print(format_args!("Cannot read the record of kept objects: {status}\n")),
+        Ok(records) => {
+            report.say(format_args!("{}", kept_objects(records.into_values().flatten())))
+        }
+        Err(status) => {
+            report.say(format_args!("Cannot read the record of kept objects: {status}\n"))
+        }
     }
     Ok(i32::from(has_failure))
 }
 
 /// True if a certificate has expired.
-fn print_expiry(report: &skiff_inspect::expiry::Report) -> bool {
-    for finding in &report.failures {
-        print(format_args!("{}", why::render(finding)));
+fn print_expiry(report: &mut Report, expiry: &skiff_inspect::expiry::Report) -> bool {
+    for finding in &expiry.failures {
+        report.say(format_args!("{}", why::render(finding)));
     }
-    for finding in &report.warnings {
-        print(format_args!("Warning: {}", why::render(finding)));
+    for finding in &expiry.warnings {
+        report.say(format_args!("Warning: {}", why::render(finding)));
     }
-    if let Some(status) = &report.error {
-        print(format_args!("Cannot read the record of expiring certificates: {status}\n"));
+    if let Some(status) = &expiry.error {
+        report.say(format_args!("Cannot read the record of expiring certificates: {status}\n"));
     }
-    !report.failures.is_empty()
+    !expiry.failures.is_empty()
 }
 
 /// Prints the failing components of servers that their Nodes do not show. True if any server has one.
-async fn print_server_conditions(api: &dyn Api, nodes: &[Node]) -> bool {
+async fn print_server_conditions(report: &mut Report, api: &dyn Api, nodes: &[Node]) -> bool {
     let servers = server_conditions::read(api).await.unwrap_or_else(|status| {
-        print(format_args!("Cannot read the conditions of the servers: {status}\n"));
+        report.say(format_args!("Cannot read the conditions of the servers: {status}\n"));
         Default::default()
     });
     for (server, entry) in &servers {
@@ -149,7 +212,7 @@ async fn print_server_conditions(api: &dyn Api, nodes: &[Node]) -> bool {
                         .into(),
                 ];
                 let lines = lines.map(|line| line.replace(char::is_control, " "));
-                print(format_args!("{}\n", lines.join("\n")));
+                report.say(format_args!("{}\n", lines.join("\n")));
             }
         }
     }

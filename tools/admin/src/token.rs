@@ -17,6 +17,8 @@ use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::model::{EndpointSlice, Secret};
 use skiff_proto::{FieldSelector, Timestamp, resource};
 
+use crate::output::{OutputArgs, print_items};
+
 /// How long an expired token stays, so that a machine that still uses it learns that it has expired.
 const EXPIRED_RETENTION: Duration = Duration::from_secs(30 * 86_400);
 
@@ -31,8 +33,10 @@ enum TokenVerb {
     /// Create a join token and print it
     Create(Create),
     /// List join tokens, without their secrets
-    List,
+    #[command(alias = "ls")]
+    List(OutputArgs),
     /// Delete join tokens, so that no more machines can join with them
+    #[command(aliases = ["rm", "remove"])]
     Delete {
         /// Token IDs, as `skiff token list` prints them
         #[arg(required = true, value_name = "ID")]
@@ -97,7 +101,10 @@ pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
                 if create.print_join_command { virtual_ip(global).await? } else { None };
             create.run(&*api, &token, virtual_ip).await?;
         }
-        TokenVerb::List => list(&*api).await?,
+        TokenVerb::List(output) if output.is_json() => {
+            print_items(tokens(&*api).await?.iter().map(describe))
+        }
+        TokenVerb::List(_) => list(&*api).await?,
         TokenVerb::Delete { tokens } => {
             for token in tokens {
                 // A whole token or a user's own secret may be given too. Only its ID is sent.
@@ -213,6 +220,15 @@ fn field(secret: &Secret, name: &str) -> Option<String> {
     use base64::Engine;
     let bytes = base64::engine::general_purpose::STANDARD.decode(secret.data.get(name)?).ok()?;
     String::from_utf8(bytes).ok()
+}
+
+fn describe(secret: &Secret) -> serde_json::Value {
+    let [id, expires, description, groups] =
+        ["token-id", "expiration", "description", "auth-extra-groups"]
+            .map(|name| field(secret, name));
+    let role = Role::value_variants().iter().find(|role| groups.as_deref() == Some(role.group()));
+    let role = role.and_then(ValueEnum::to_possible_value).map(|role| role.get_name().to_owned());
+    serde_json::json!({"id": id, "role": role, "expires": expires, "description": description})
 }
 
 fn row(secret: &Secret, now: SystemTime) -> Vec<String> {

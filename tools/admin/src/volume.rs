@@ -16,6 +16,7 @@ use skiff_proto::node::volumes::VolumeDirectory;
 use skiff_proto::{ObjectKey, duration};
 
 use crate::backup::{confirm, with_progress};
+use crate::output::{OutputArgs, print_json};
 
 #[derive(Debug, Args)]
 pub struct VolumeArgs {
@@ -55,7 +56,7 @@ struct MoveArgs {
 #[derive(Debug, Subcommand)]
 enum TrashCommand {
     /// List the deleted volumes that can be brought back, in all namespaces unless one is set
-    Trash,
+    Trash(OutputArgs),
     /// Bring a deleted volume back, and create its claim if that does not exist
     Undelete(UndeleteArgs),
     /// Erase deleted volumes now
@@ -138,7 +139,7 @@ async fn in_trash(
         progress.begin("Reading the trash of the nodes".to_owned());
         let (mut all, errors) = trash::list(&cluster, node.as_deref())?;
         let names = match &command {
-            TrashCommand::Trash => &[][..],
+            TrashCommand::Trash(_) => &[][..],
             TrashCommand::Undelete(UndeleteArgs { names, .. })
             | TrashCommand::Purge(PurgeArgs { names, .. }) => names,
         };
@@ -161,7 +162,7 @@ async fn in_trash(
         };
         let listed: Vec<_> = all.iter().filter(is_listed).collect();
         let names = match &command {
-            TrashCommand::Trash => &[][..],
+            TrashCommand::Trash(_) => &[][..],
             TrashCommand::Purge(args) => &args.names,
             // The data may come from another namespace.
             TrashCommand::Undelete(UndeleteArgs { to: Some(to), .. })
@@ -177,7 +178,12 @@ async fn in_trash(
             }
         }
         match command {
-            TrashCommand::Trash => show(&listed, errors.is_empty()),
+            TrashCommand::Trash(output) if output.is_json() => {
+                crate::backup::show("", "");
+                let items = Vec::from_iter(listed.iter().copied().map(describe));
+                print_json(&serde_json::json!({"items": items, "complete": errors.is_empty()}));
+            }
+            TrashCommand::Trash(_) => show(&listed, errors.is_empty()),
             TrashCommand::Purge(PurgeArgs { all: true, .. }) => purge(&cluster, &listed, progress)?,
             TrashCommand::Purge(args) => {
                 let selected = select(&args.names)?;
@@ -209,15 +215,26 @@ fn say(line: &str) {
     print(format_args!("{}\n", line.replace(char::is_control, " ")));
 }
 
+fn reason(is_moved: bool, is_replaced: bool) -> &'static str {
+    match (is_moved, is_replaced) {
+        (true, _) => "Moved",
+        (_, true) => "Replaced",
+        _ => "Deleted",
+    }
+}
+
+fn describe(Trashed { node, entry }: &Trashed) -> serde_json::Value {
+    serde_json::json!({
+        "id": entry.id, "claim": entry.claim().map(|claim| claim.to_string()), "node": node, "sizeBytes": entry.bytes,
+        "reason": reason(entry.moved, entry.replaced), "time": entry.deleted, "expires": (!entry.pinned).then_some(entry.expires),
+    })
+}
+
 fn show(listed: &[&Trashed], is_complete: bool) {
     let now = SystemTime::now();
     let row = |Trashed { node, entry }: &&Trashed| {
         let left = entry.expires.system_time().duration_since(now).unwrap_or_default();
-        let reason = match (entry.moved, entry.replaced) {
-            (true, _) => "Moved",
-            (_, true) => "Replaced",
-            _ => "Deleted",
-        };
+        let reason = reason(entry.moved, entry.replaced);
         let cells = [
             entry.id.clone(),
             entry.claim().map_or("<unknown>".to_owned(), |claim| claim.to_string()),

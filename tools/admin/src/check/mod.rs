@@ -15,6 +15,8 @@ use skiff_proxy::diagnose::firewall::Port;
 use skiff_proxy::pod_network::{self, firewall};
 use skiff_requirements::Needs;
 
+use crate::output::{OutputArgs, print_json};
+
 /// For a server to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -77,7 +79,7 @@ impl Finding {
 }
 
 /// The exit code is the number of things missing, at most 1.
-pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
+pub async fn run(global: &skiff_cli::Global, request: Request, output: OutputArgs) -> i32 {
     let mut findings = vec![root()];
     findings.extend(requirements::check(&request));
     findings.extend([forwarding(), disk(&request.data_dir)]);
@@ -101,12 +103,12 @@ pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
             findings.extend(probe_pods(global, &node.name, request.is_named).await);
         }
     }
-    report(&findings)
+    report(&findings, output)
 }
 
 /// Only the tests of `--pods`, for a local cluster.
-pub async fn run_pods(global: &skiff_cli::Global, node: Option<&str>) -> i32 {
-    report(&probe_pods(global, node.unwrap_or("server-1"), node.is_some()).await)
+pub async fn run_pods(global: &skiff_cli::Global, node: Option<&str>, output: OutputArgs) -> i32 {
+    report(&probe_pods(global, node.unwrap_or("server-1"), node.is_some()).await, output)
 }
 
 async fn probe_pods(global: &skiff_cli::Global, node: &str, is_named: bool) -> Vec<Finding> {
@@ -115,7 +117,23 @@ async fn probe_pods(global: &skiff_cli::Global, node: &str, is_named: bool) -> V
 }
 
 /// Returns the exit code.
-pub fn report(findings: &[Finding]) -> i32 {
+pub fn report(findings: &[Finding], output: OutputArgs) -> i32 {
+    if output.is_json() {
+        let describe = |finding: &Finding| match finding {
+            Finding::Good(what) => serde_json::json!({"result": "ok", "check": what}),
+            Finding::Warning(what, fix) => {
+                serde_json::json!({"result": "warning", "check": what, "fix": fix})
+            }
+            Finding::Missing(what, fix) => {
+                serde_json::json!({"result": "missing", "check": what, "fix": fix})
+            }
+        };
+        let has_failed = findings.iter().any(|finding| matches!(finding, Finding::Missing(..)));
+        print_json(
+            &serde_json::json!({"passed": !has_failed, "items": Vec::from_iter(findings.iter().map(describe))}),
+        );
+        return i32::from(has_failed);
+    }
     let mut missing = 0;
     for finding in findings {
         match finding {

@@ -4,7 +4,7 @@ use super::{Example, Layout};
 use crate::global_flags;
 
 pub const CLIENT: Layout =
-    Layout { groups: GROUPS, examples: EXAMPLES, usages: global_flags::CLIENT };
+    Layout { groups: GROUPS, examples: EXAMPLES, usages: global_flags::CLIENT, local_names: None };
 
 const GROUPS: &[(&str, &[&str])] = &[
     ("Basic commands", &["get", "create", "run", "expose", "set", "edit", "delete", "explain"]),

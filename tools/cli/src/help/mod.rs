@@ -4,6 +4,7 @@
 //! nothing to the start of other commands.
 
 mod client;
+mod tips;
 
 use std::ffi::OsString;
 
@@ -25,6 +26,15 @@ pub struct Layout {
     pub examples: &'static [Example],
     /// The global flags of each command.
     pub usages: &'static [Usage],
+    /// Lists local clusters or their nodes, for completion.
+    pub local_names: Option<fn(&crate::Global, &LocalNames) -> Vec<String>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum LocalNames {
+    Clusters,
+    /// Of the cluster with this name, or else of the current one.
+    Nodes(Option<String>),
 }
 
 /// A command, a comment, and the arguments that follow the command's name.
@@ -69,7 +79,7 @@ impl Layout {
         })
     }
 
-    /// If `error` is a help text, returns it in this layout. Other errors lose a misleading tip.
+    /// If `error` is a help text, returns it in this layout. Other errors get a fitting tip.
     pub(crate) fn format_help(
         &self,
         error: Error,
@@ -77,8 +87,12 @@ impl Layout {
         words: &[OsString],
     ) -> Error {
         let kind = error.kind();
-        if kind == ErrorKind::UnknownArgument {
-            return self.without_unused_tip(error, root, words);
+        if matches!(
+            kind,
+            ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand | ErrorKind::ValueValidation
+        ) {
+            let root = crate::flags::whole(root());
+            return tips::improve(self.without_unused_tip(error, &root, words), &root, words);
         }
         if !matches!(
             kind,
@@ -91,25 +105,12 @@ impl Layout {
     }
 
     /// clap suggests `--namespace` for `--name`, also to a command that would not use it.
-    fn without_unused_tip(
-        &self,
-        mut error: Error,
-        root: fn() -> Command,
-        words: &[OsString],
-    ) -> Error {
+    fn without_unused_tip(&self, mut error: Error, root: &Command, words: &[OsString]) -> Error {
         let Some(ContextValue::String(tip)) = error.get(ContextKind::SuggestedArg) else {
             return error;
         };
         let flag = tip.trim_start_matches('-');
-        let root = crate::flags::whole(root());
-        let mut command = &root;
-        let mut names = Vec::new();
-        for word in words.iter().skip(1) {
-            if let Some(subcommand) = command.find_subcommand(word) {
-                command = subcommand;
-                names.push(subcommand.get_name());
-            }
-        }
+        let (command, names) = tips::reached(root, words);
         let is_global =
             root.get_arguments().any(|arg| arg.is_global_set() && arg.get_long() == Some(flag));
         if is_global && !self.uses(command, &names.join(" "), flag) {

@@ -9,7 +9,7 @@ use clap::{Arg, Args, Command, ValueEnum};
 use skiff_client::{ListOptions, Target};
 
 use crate::connect::{Session, connect};
-use crate::help::Layout;
+use crate::help::{Layout, LocalNames};
 use crate::kubeconfig::Files;
 use crate::manifest::text;
 use crate::out::{out, outln};
@@ -30,7 +30,7 @@ const OF_PODS: [&str; 5] = ["logs", "exec", "attach", "port-forward", "cp"];
 /// Verbs whose words are nodes.
 const OF_NODES: [&str; 3] = ["cordon", "uncordon", "drain"];
 /// Verbs about objects: TYPE NAME, or TYPE/NAME.
-const OF_OBJECTS: [&str; 18] = [
+const OF_OBJECTS: [&str; 16] = [
     "get",
     "describe",
     "delete",
@@ -43,12 +43,10 @@ const OF_OBJECTS: [&str; 18] = [
     "expose",
     "wait",
     "explain",
-    "status",
     "history",
-    "undo",
-    "restart",
-    "pause",
-    "resume",
+    "why",
+    "rollout",
+    "set",
 ];
 
 pub fn remember(root: fn() -> Command, layout: Layout) {
@@ -98,6 +96,8 @@ enum Expected {
     Words(Vec<String>),
     Namespaces,
     Contexts,
+    Nodes,
+    Local(LocalNames),
     /// Of a verb, behind these words.
     Objects(String, Vec<String>),
 }
@@ -110,6 +110,10 @@ impl Complete {
         let words = match expected(&layout.apply(root()), before, &last) {
             Expected::Words(words) => words,
             Expected::Contexts => contexts(&global)?,
+            Expected::Local(wanted) => {
+                global.context = given(before, &["--context"]).or(global.context);
+                layout.local_names.map(|names| names(&global, &wanted)).unwrap_or_default()
+            }
             expected => {
                 global.namespace = given(before, &["-n", "--namespace"]).or(global.namespace);
                 global.context = given(before, &["--context"]).or(global.context);
@@ -154,7 +158,7 @@ fn open<'a>(flags: &[&'a Arg], word: &str) -> Option<&'a Arg> {
 }
 
 fn expected(root: &Command, before: &[String], last: &str) -> Expected {
-    let (mut command, mut words) = (root, Vec::new());
+    let (mut command, mut path, mut words) = (root, Vec::new(), Vec::new());
     let globals: Vec<&Arg> = root.get_arguments().filter(|arg| arg.is_global_set()).collect();
     let flags = |command: &'_ Command| -> Vec<Arg> {
         command.get_arguments().filter(|arg| !arg.is_positional()).cloned().collect()
@@ -170,12 +174,27 @@ fn expected(root: &Command, before: &[String], last: &str) -> Expected {
             value_of = open(&known, word).cloned();
         } else if let Some(next) = command.find_subcommand(word).filter(|_| words.is_empty()) {
             command = next;
+            path.push(next.get_name());
         } else {
             words.push(word.clone());
         }
     }
+    let is_local = path.first() == Some(&"cluster");
+    let local_nodes = || {
+        let is_positional = command.get_positionals().any(|arg| arg.get_id() == "name");
+        let named =
+            given(before, &["--name"]).or_else(|| words.first().filter(|_| is_positional).cloned());
+        Expected::Local(LocalNames::Nodes(named))
+    };
+    let names_new_cluster = matches!(path[..], ["cluster", "create" | "clone"]);
     if let Some(flag) = value_of {
         return match flag.get_long() {
+            Some("name" | "from") if is_local && !names_new_cluster => {
+                Expected::Local(LocalNames::Clusters)
+            }
+            Some("node") if is_local => local_nodes(),
+            Some("node") => Expected::Nodes,
+            Some("to") if path == ["volume", "move"] => Expected::Nodes,
             Some("namespace") => Expected::Namespaces,
             Some("context") => Expected::Contexts,
             _ => Expected::Words(
@@ -198,9 +217,22 @@ fn expected(root: &Command, before: &[String], last: &str) -> Expected {
         .filter(|next| !next.is_hide_set())
         .map(|next| next.get_name().to_owned())
         .collect();
-    match next.is_empty() || !words.is_empty() {
-        true => Expected::Objects(command.get_name().to_owned(), words),
-        false => Expected::Words(next),
+    if !next.is_empty() && words.is_empty() {
+        return Expected::Words(next);
+    }
+    let argument = command.get_positionals().nth(words.len()).map(|arg| arg.get_id().as_str());
+    match (&path[..], argument) {
+        (["cluster", ..], Some("source")) => Expected::Local(LocalNames::Clusters),
+        (["cluster", ..], Some("name")) if !names_new_cluster => {
+            Expected::Local(LocalNames::Clusters)
+        }
+        (["cluster", ..], Some("node" | "others")) => local_nodes(),
+        (["config", verb], _) if verb.contains("context") && words.is_empty() => Expected::Contexts,
+        (["top", kind], _) => Expected::Objects("get".to_owned(), vec![(*kind).to_owned()]),
+        ([verb] | [verb @ ("rollout" | "set"), _], _) => {
+            Expected::Objects((*verb).to_owned(), words)
+        }
+        _ => Expected::Words(Vec::new()),
     }
 }
 
@@ -208,6 +240,7 @@ async fn objects(global: &Global, expected: Expected, last: &str) -> anyhow::Res
     let session = connect(global).await?;
     let (verb, words) = match expected {
         Expected::Objects(verb, words) => (verb, words),
+        Expected::Nodes => return names(&session, "nodes", "").await,
         _ => return names(&session, "namespaces", "").await,
     };
     let is_first = words.is_empty();
@@ -261,6 +294,8 @@ mod tests {
         assert!(has("get --", "--namespace") && !has("kustomize --", "--namespace"));
         assert_eq!(at("get pods -n "), Expected::Namespaces);
         assert_eq!(at("--context "), Expected::Contexts);
+        assert_eq!(at("config use-context "), Expected::Contexts);
+        assert_eq!(at("rollout status "), Expected::Objects("rollout".into(), vec![]));
         assert_eq!(at("-n a get "), Expected::Objects("get".into(), vec![]));
         assert_eq!(at("get pods -o wide w"), Expected::Objects("get".into(), vec!["pods".into()]));
         assert_eq!(given(&["-n".into(), "a".into()], &["-n"]).as_deref(), Some("a"));

@@ -119,13 +119,16 @@ pub struct Version {
 
 impl Version {
     pub async fn run(self, global: &Global) -> anyhow::Result<i32> {
-        let server: Option<Value> = match self.client {
-            true => None,
-            false => {
-                let answer = rest(global)?.get("/version").await.map_err(explain)?;
-                Some(serde_json::from_slice(&answer)?)
-            }
+        let request = async {
+            let answer = rest(global)?.get("/version").await.map_err(explain)?;
+            anyhow::Ok(serde_json::from_slice::<Value>(&answer)?)
         };
+        // The client's version is printed also if the server's is not available.
+        let (server, outcome) =
+            match if self.client { None } else { Some(request.await) }.transpose() {
+                Ok(server) => (server, Ok(0)),
+                Err(error) => (None, Err(error)),
+            };
         let [major, minor] = version::KUBERNETES;
         let Some(format) = &self.output else {
             outln!("Client Version: v{major}.{minor}.0 (skiff v{})", version::own());
@@ -137,7 +140,7 @@ impl Version {
                     out!("{}", table::layout(&["MACHINE", "SKIFF"], &rows, !rows.is_empty()));
                 }
             }
-            return Ok(0);
+            return outcome;
         };
         let platform = skiff_kit::version::platform();
         let mut versions = json!({"clientVersion": {
@@ -150,6 +153,6 @@ impl Version {
             "yaml" => out!("{}", goyaml::text(&versions)),
             _ => out!("{}", output::json(&versions)?),
         }
-        Ok(0)
+        outcome
     }
 }

@@ -114,6 +114,14 @@ async fn dispatch(global: Global, verb: Verb) -> anyhow::Result<i32> {
     let session = match &verb {
         Verb::Create(create) if create.is_offline() => offline(&global)?,
         _ if is_alone(&verb) => return alone(global, verb).await,
+        Verb::Diff(_) => match connect(&global).await {
+            Ok(session) => session,
+            // For `diff`, 1 means that there is a difference.
+            Err(error) => {
+                crate::out::errln!("{}", crate::error_line(&error));
+                return Ok(2);
+            }
+        },
         _ => connect(&global).await?,
     };
     in_session(global, verb, session).await

@@ -106,6 +106,7 @@ pub enum Verb {
         timeout: GoDuration,
     },
     /// Delete a cluster with its data, or one agent
+    #[command(aliases = ["rm", "remove"])]
     Delete {
         #[command(flatten)]
         cluster_name: Name,
@@ -221,7 +222,7 @@ pub enum PortVerb {
         host: Vec<HostPort>,
     },
     /// Undo `add`, and close the port's connections
-    #[command(alias = "rm")]
+    #[command(aliases = ["rm", "delete"])]
     Remove {
         #[command(flatten)]
         target: Target,

@@ -30,6 +30,7 @@ mod supervisor;
 
 use anyhow::ensure;
 use skiff_admin::check::{Finding, report};
+use skiff_cli::help::LocalNames;
 use skiff_cli::{CommandLine, Global};
 
 pub use self::administration::{Nodes, record_administered_node};
@@ -44,15 +45,29 @@ pub use self::spec::{HOST_ADDRESS_VARIABLE, HOST_NAME, PODS_STOPPED};
 pub use self::state::Cluster;
 use crate::{cache, registry};
 
+/// The names that a shell offers.
+pub fn names(global: &Global, wanted: &LocalNames) -> Vec<String> {
+    let cluster = match wanted {
+        LocalNames::Clusters => {
+            return state::base().map(|dir| state::entries(&dir)).unwrap_or_default();
+        }
+        LocalNames::Nodes(Some(name)) => Cluster::named(name),
+        LocalNames::Nodes(None) => {
+            Cluster::current(global).or_else(|| Cluster::named(DEFAULT_NAME))
+        }
+    };
+    cluster.iter().flat_map(Cluster::nodes).map(|node| node.to_string()).collect()
+}
+
 /// `skiff check --rootless`. Returns the exit code.
-pub async fn check() -> anyhow::Result<i32> {
+pub async fn check(output: skiff_admin::output::OutputArgs) -> anyhow::Result<i32> {
     let problems = create::probe().await?;
     let works = problems.iter().all(|problem| !problem.is_fatal);
     let good =
         works.then(|| Finding::Good("a test cluster became Ready and ran a container".into()));
     let found =
         problems.into_iter().map(|p| Finding::Missing(p.what, p.fix).required_if(p.is_fatal));
-    Ok(report(&good.into_iter().chain(found).collect::<Vec<_>>()))
+    Ok(report(&good.into_iter().chain(found).collect::<Vec<_>>(), output))
 }
 
 pub async fn run(global: &Global, line: &CommandLine, args: ClusterArgs) -> anyhow::Result<i32> {
