@@ -342,6 +342,7 @@ impl Driver {
         let node: Value =
             self.deps.api.get(&self.target()).await?.parse().map_err(Status::internal)?;
         body["metadata"]["resourceVersion"] = node["metadata"]["resourceVersion"].clone();
+        super::extended::make_allocatable(&mut body["status"], &node["status"]);
         if let Some(own) = body["status"]["conditions"].as_array_mut() {
             let mut others = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
             others.retain(|c| {

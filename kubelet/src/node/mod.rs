@@ -2,6 +2,7 @@
 
 mod csi_node;
 pub mod driver;
+mod extended;
 pub mod lease;
 mod object_watch;
 pub mod plugins;

@@ -117,3 +117,20 @@ async fn the_sockets_of_another_kubelet_stay() {
     second.until_ready("later").await;
     assert!(bystander.exists());
 }
+
+#[tokio::test]
+async fn a_resource_that_is_added_to_the_capacity_by_hand_is_allocatable_until_it_is_removed() {
+    let node = Node::start().await;
+    let status = skiff_client::Target::one(&NODES, "", "node-1").subresource("status");
+    for count in ["4", "2"] {
+        node.api.edit(&status, |node| node["status"]["capacity"][RESOURCE] = json!(count));
+        until_advertised(&node, count, count).await;
+    }
+    node.api.edit(&status, |node| {
+        node["status"]["capacity"].as_object_mut().expect("a map").remove(RESOURCE);
+    });
+    eventually(|| {
+        node.api.value(&NODES, "", "node-1")["status"]["allocatable"][RESOURCE].is_null()
+    })
+    .await;
+}
