@@ -76,7 +76,7 @@ const PLANTED_BUGS: &[[&str; 3]] = &[
     ["forced-deletion", "ordered-update/kubelet-rejected", "pod-exclusion"],
     ["random-job-name", "cron-create/crash-6", "cron-once"],
     ["no-retry", "web-recreate/controllers-rejected", "liveness"],
-    ["extra-machine", "elastic-create/controllers-rejected", "useless-node"],
+    ["extra-machine", "elastic-create/controllers-late", "useless-node"],
     ["no-scaling", "elastic-create/scheduler-lost", "liveness"],
 ];
 

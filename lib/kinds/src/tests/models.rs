@@ -100,7 +100,12 @@ fn excused(table: &str, path: &str) -> bool {
     let ports = table == "Endpoints" && path.ends_with("/ports/0/port");
     let containers =
         table == "HorizontalPodAutoscaler" && path.ends_with("/containerResource/container");
-    conditions || ports || containers
+    // Users and drivers write these parts. skiff's own claims and configurations have no zeros.
+    let devices = matches!(table, "DeviceClass" | "ResourceClaim" | "ResourceSlice")
+        && (path.starts_with("/spec")
+            || path.starts_with("/status/devices/0/conditions")
+            || path.ends_with("/config/0/source"));
+    conditions || ports || containers || devices
 }
 
 type Check = fn(&FieldTable, &mut Vec<String>) -> usize;
@@ -131,6 +136,9 @@ const MODELS: &[(&str, Check)] = &[
     ("Event", check::<model::Event>),
     ("Lease", check::<model::Lease>),
     ("ResourceQuota", check::<model::ResourceQuota>),
+    ("DeviceClass", check::<model::device::DeviceClass>),
+    ("ResourceClaim", check::<model::device::ResourceClaim>),
+    ("ResourceSlice", check::<model::device::ResourceSlice>),
     ("LimitRange", check::<model::LimitRange>),
     ("PriorityClass", check::<model::PriorityClass>),
     ("RuntimeClass", check::<model::RuntimeClass>),
