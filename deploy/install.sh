@@ -5,6 +5,7 @@
 #   install.sh                              the packages alone; with --build, to build it; --demo, to show it
 #   install.sh --rust                       also Debian's current Rust toolchain
 #   install.sh --dist                       also what ./dev dist needs
+#   install.sh --training                   also what the training of ./dev dist needs
 #   install.sh --quick-test                 also what ./dev test needs without arguments
 #   install.sh --test                       also what all tests need
 #   install.sh --bench                      and the programs that the benchmarks measure skiff beside
@@ -37,6 +38,7 @@ command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
 dist=(binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
+training=(busybox-static curl docker-registry iproute2 nghttp2-client python3)
 quick_test=(bind9-dnsutils binutils busybox-static containernetworking-plugins curl debian-archive-keyring dnsmasq-base dnsperf e2fsprogs etcd-client etcd-server iputils-ping kmod musl-tools nghttp2-client openssl procps python3 python3-grpcio python3-venv python3-websockets shellcheck)
 # The last line builds the test machine's kernel.
 test=("${dist[@]}" chromium createrepo-c dnf docker-registry libfaketime lintian pebble redis-server rpm slirp4netns systemd uidmap vagrant wireguard-tools xfsprogs
@@ -333,6 +335,7 @@ for arg in "$@"; do
         --rust) wanted+=(cargo-web rust-web-clippy rustfmt-web) ;;
         --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
         --dist) wanted+=("${build[@]}" "${dist[@]}") ;;
+        --training) wanted+=("${training[@]}") ;;
         --quick-test) wanted+=("${build[@]}" "${quick_test[@]}") programs+=(etcd) ;;
         --test) wanted+=("${build[@]}" "${quick_test[@]}" "${test[@]}") programs+=(etcd) ;;
         --bench) wanted+=("${build[@]}" "${quick_test[@]}" "${test[@]}" "${peers[@]}" rsync) programs+=(qemu kubectl kube-apiserver restic) ;;

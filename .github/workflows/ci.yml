@@ -83,13 +83,22 @@ jobs:
     if: github.ref_type == 'tag'
     strategy:
       matrix:
-        architecture: [amd64, arm64]
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    container: rust:1.100-bookworm
+        include:
+          - { architecture: amd64, runner: ubuntu-24.04 }
+          - { architecture: arm64, runner: ubuntu-24.04-arm }
+    # The training runs clusters, so it needs the package's own architecture and the same container as the tests.
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    container:
+      image: rust:1.100-bookworm
+      options: --privileged --init --cgroupns=host
+      volumes: [/tmp, "/lib/modules:/lib/modules:ro"]
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       - name: Check that the tag is the version in Cargo.toml
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: actions/setup-node@v6

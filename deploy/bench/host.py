@@ -142,7 +142,8 @@ def remove_cgroups(work: Path) -> None:
         return functools.reduce(lambda state, byte: (state ^ byte) * 0x100000001B3 % 2**64, bytes(path), 0xCBF29CE484222325)
 
     groups = [Path(line) for record in work.glob(".dev/*/skiff/clusters/*/cgroups") for line in record.read_text().splitlines()]
-    for name in work.name, f"{work.name}-node", f"skiff-{digest(work / 'data'):016x}":
+    nodes = [f"skiff-{digest(data):016x}" for data in (work / "data", *work.glob("hosts/*/data"))]
+    for name in work.name, f"{work.name}-node", *nodes:
         groups += [*Path("/sys/fs/cgroup").glob(name), *Path("/sys/fs/cgroup").glob(f"*/{name}")]
     for group in filter(Path.exists, groups):
         run("find", group, "-depth", "-type", "d", "-delete")

@@ -41,7 +41,7 @@ def locate(name: str) -> object:
     if name in CRATES:
         build("-p", CRATES[name], "--example", name)
         return release / "examples" / name
-    if name in ("kubectl", "kube-apiserver", "etcd", "crun", "restic"):
+    if name in ("kubectl", "kube-apiserver", "etcd", "crun", "restic", "helm"):
         return run(ROOT / "deploy/programs.sh", name).strip()
     return baseline() if name == "baseline" else shutil.which(name) or name
 

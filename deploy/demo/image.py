@@ -6,6 +6,7 @@ import hashlib
 import io
 import json
 import pathlib
+import platform
 import sys
 import tarfile
 
@@ -57,7 +58,7 @@ def layer(version):
 
 def image(reference, content, command="/serve"):
     config = json.dumps({
-        "architecture": "amd64", "os": "linux",
+        "architecture": "arm64" if platform.machine() == "aarch64" else "amd64", "os": "linux",
         "config": {"Cmd": [command], "Env": ["PATH=/bin"], "WorkingDir": "/"},
         "rootfs": {"type": "layers", "diff_ids": ["sha256:" + hashlib.sha256(content).hexdigest()]},
     }).encode()

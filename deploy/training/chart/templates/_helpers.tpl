@@ -1,0 +1,4 @@
+{{- define "labels" -}}
+app.kubernetes.io/name: {{ . }}
+app.kubernetes.io/part-of: shop
+{{- end }}

@@ -1,0 +1,3 @@
+image: skiff.local/demo-web:1
+replicas: 3
+greeting: hello from
