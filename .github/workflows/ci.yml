@@ -88,7 +88,7 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     # The training runs clusters, so it needs the package's own architecture and the same container as the tests.
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 240
     container:
       image: rust:1.100-bookworm
       options: --privileged --init --cgroupns=host

@@ -94,6 +94,14 @@ train() { # TRIPLE
     echo "$inputs" >"$training/inputs"
 }
 
+build_with_profile() { # TRIPLE
+    local flags=("-Cprofile-use=$profile" "-Clink-arg=-Wl,-T,$package_dir/text.ld")
+    # Moves the branches that were never taken out of their functions. That is untested on arm64.
+    [ "$1" != "${triples[amd64]}" ] || flags+=(-Cllvm-args=-enable-split-machine-functions -Cllvm-args=-mfs-psi-cutoff=0)
+    build "$1" "${flags[@]}"
+    check_profile "$1"
+}
+
 # The profile has functions by name, and a name has a hash of cargo's settings for the crate and its dependencies.
 # If they differ between the two builds, the compiler ignores the profile without a warning.
 check_profile() { # TRIPLE
@@ -142,8 +150,7 @@ for architecture in "${architectures[@]}"; do
     if [ "$architecture" = "$trained" ]; then
         train "$triple"
         echo "building skiff $version for $architecture, with the profile"
-        build "$triple" "-Cprofile-use=$profile"
-        check_profile "$triple"
+        build_with_profile "$triple"
     else
         echo "building skiff $version for $architecture, without a profile"
         [ "$trained" = none ] || echo "the training runs only on this host's architecture; for a faster binary, build on an $architecture host"

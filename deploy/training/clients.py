@@ -77,6 +77,14 @@ def submit_pods() -> None:
         Api().call("DELETE", f"{PODS}?labelSelector=app%3Dtask&gracePeriodSeconds=0")
 
 
+def store_many_objects() -> None:
+    """The server compresses the objects of a kind once there are more than 8,192."""
+    path, settings = "/api/v1/namespaces/default/configmaps", "".join(f"feature-{number} = {number * 7919}\n" for number in range(70))
+    item = manifest("v1", "ConfigMap", "", metadata={"generateName": "tenant-"}, data={"settings.ini": settings})
+    load(token(), path, item, 10_000, "--clients=2", "--max-concurrent-streams=5")
+    load(token(), path, None, 2)
+
+
 def read_everything() -> None:
     paths = [f"{PODS}?limit=500", f"{PODS}?labelSelector=app%3Dfront", "/api/v1/nodes", "/apis/apps/v1/deployments", "/api/v1/events?limit=500"]
     for media_type in *MEDIA_TYPES.values(), TABLE, METADATA:

@@ -1,11 +1,14 @@
 """Three servers and an agent, each in a network namespace of its own."""
 
+import shutil
 from pathlib import Path
 
 from ..bench.api import Api, manifest
 from ..bench.cluster import pod, roll_out, service, skiff, start_node, wait_for_node, workload
 from ..bench.host import ADDRESS, run, start, succeeds, wait_for
+from ..bench.node import claim, pod_with_claims
 from ..bench.programs import program
+from .data import sample_files
 
 NETWORK = "198.19.201"
 
@@ -51,3 +54,13 @@ def use_all_nodes() -> None:
     for number in range(1500):
         api.create(manifest("v1", "Secret", f"secret-{number}", stringData={"password": f"{number:032}"}))
     skiff("delete", "deployment", "web", "--cascade=foreground")
+
+
+def move_volume() -> None:
+    skiff("apply", "-f", "-", objects=[claim("files"), pod_with_claims("writer", ["files"], nodeSelector={"kubernetes.io/hostname": "agent"})])
+    skiff("wait", "pod/writer", "--for=condition=Ready", "--timeout=300s")
+    skiff("delete", "pod/writer")
+    volume = next(Path("hosts/agent/data/volumes").iterdir())
+    for number, file in enumerate(sample_files()[:500]):
+        shutil.copy(file, volume / str(number))
+    skiff("volume", "move", "files", "--to=bench")

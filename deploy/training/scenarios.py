@@ -11,8 +11,8 @@ SCENARIOS: dict[str, list[Callable[[], None]]] = {
     "application": [node.start_server, node.install_chart, traffic.use_ingress, traffic.resolve_names, node.use_client, node.call_cni_plugin,
                     data.pull_images, data.back_up, node.uninstall_chart],
     "control-plane": [workloads.start_simulated_cluster, clients.start_watches, workloads.roll_out, workloads.run_jobs, clients.run_operator,
-                      clients.submit_pods, clients.read_everything, workloads.drain_and_delete],
-    "cluster": [hosts.start_three_servers, hosts.join_agent, hosts.use_all_nodes],
+                      clients.submit_pods, clients.store_many_objects, clients.read_everything, workloads.drain_and_delete],
+    "cluster": [hosts.start_three_servers, hosts.join_agent, hosts.use_all_nodes, hosts.move_volume],
 }
 
 
