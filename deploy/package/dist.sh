@@ -85,6 +85,8 @@ train() { # TRIPLE
     # Zig cannot link the counters' runtime, and this binary runs only on this host.
     build "$1" "-Cprofile-generate=$training/counters" -Clinker=cc
     mkdir -p "$training"
+    # If cargo had nothing to compile, both names are links to one file, which mv rejects.
+    rm -f "$training/skiff"
     mv "$target_dir/$1/release/skiff" "$training/skiff"
     inputs=$(find "$training/skiff" deploy/{training,bench,demo} -type f -print0 | sort -z | xargs -0 cat | sha256sum)
     [ ! -e "$profile" ] || [ "$inputs" != "$(cat "$training/inputs" 2>/dev/null)" ] || return 0

@@ -1,6 +1,7 @@
 """Bulk data: image pulls and backups. The amounts are small, because these loops run once for each byte."""
 
 import gzip
+import itertools
 import os
 import shutil
 import sysconfig
@@ -20,7 +21,7 @@ def sample_files() -> list[Path]:
 
 
 def pull_images() -> None:
-    files = iter(sample_files())
+    files = itertools.cycle(sample_files())
     layers = [gzip.compress(image.layer("1")), layer(files, LAYER_BYTES)]
     registry.store(Path("registry"), "bench", "1", layers)
     name = start_registry(Path("registry"))
