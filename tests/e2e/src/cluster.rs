@@ -220,7 +220,9 @@ impl Cluster {
                 false => ("nodes", " Ready "),
             };
             let found = self.try_skiff(&["get", what, "--no-headers"]);
-            if String::from_utf8_lossy(&found.stdout).contains(sign) {
+            if String::from_utf8_lossy(&found.stdout).contains(sign)
+                && (what != "nodes" || !self.is_kubelet_starting())
+            {
                 return;
             }
             assert!(
@@ -233,6 +235,14 @@ impl Cluster {
                 skiff_test_support::wait::pause_after(begin.elapsed()).max(START_PAUSE),
             );
         }
+    }
+
+    /// After a restart, the Node is still Ready from the last run, but `exec` and `logs` would fail.
+    /// False if the server does not log its components, as with a log filter.
+    fn is_kubelet_starting(&self) -> bool {
+        let log = self.log();
+        let this_run = log.rsplit(" starting node=").next().unwrap_or_default();
+        this_run.contains(" ready component=") && !this_run.contains(" ready component=\"kubelet\"")
     }
 
     /// Waits until the server exits with an error, and returns its log. The next start has a new log.
