@@ -5,21 +5,25 @@ use std::path::Path;
 use super::Config;
 
 /// Names of containerd 1.6, 1.7 and 2; a version ignores those that it does not have.
-const DISABLED: [&str; 15] = [
+const DISABLED: [&str; 19] = [
     "io.containerd.grpc.v1.cri",
     "io.containerd.cri.v1.images",
     "io.containerd.cri.v1.runtime",
     "io.containerd.podsandbox.controller.v1.podsandbox",
+    "io.containerd.grpc.v1.sandbox-controllers",
     "io.containerd.snapshotter.v1.aufs",
     "io.containerd.snapshotter.v1.blockfile",
     "io.containerd.snapshotter.v1.btrfs",
     "io.containerd.snapshotter.v1.devmapper",
+    "io.containerd.snapshotter.v1.erofs",
     "io.containerd.snapshotter.v1.zfs",
     "io.containerd.internal.v1.opt",
     "io.containerd.internal.v1.restart",
     "io.containerd.internal.v1.tracing",
     "io.containerd.tracing.processor.v1.otlp",
     "io.containerd.monitor.v1.cgroups",
+    "io.containerd.monitor.task.v1.cgroups",
+    "io.containerd.monitor.container.v1.restart",
     "io.containerd.nri.v1.nri",
 ];
 
