@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use skiff_client::{DeleteOptions, Deleted, Propagation};
 use skiff_kinds::KindRef;
+use skiff_proto::status::reason;
 use skiff_proto::{Object, Resource, Status, Timestamp};
 
 use super::Registry;
@@ -70,16 +71,41 @@ impl Registry {
         origin: Option<(&RequestContext, &str)>,
         mark: &(dyn Fn(&mut Value) + Sync),
     ) -> Result<Deleted, Status> {
+        let unread = match self.storage.unread(target).await? {
+            Some(unread) => unread,
+            None => {
+                let deleted =
+                    self.delete_readable(target, listed_uid, options, admission, origin, mark);
+                match deleted.await {
+                    // The cache may not have seen the write that damaged the object.
+                    Err(status) if status.is(reason::INTERNAL_ERROR) => {
+                        self.storage.hub().fresh().await?;
+                        self.storage.unread(target).await?.ok_or(status)?
+                    }
+                    result => return result,
+                }
+            }
+        };
+        if let Some(admission) = &admission {
+            self.admission.chain.admit(admission, &mut Value::Null).await?;
+        }
+        let fence = origin.and_then(|(context, _)| context.fence());
+        self.delete_unreadable(target, &unread, options, fence).await
+    }
+
+    async fn delete_readable(
+        &self,
+        target: ObjectRef<'_>,
+        listed_uid: Option<&str>,
+        options: &DeleteOptions,
+        admission: Option<AdmissionRequest<'_>>,
+        origin: Option<(&RequestContext, &str)>,
+        mark: &(dyn Fn(&mut Value) + Sync),
+    ) -> Result<Deleted, Status> {
         let fence = origin.and_then(|(context, _)| context.fence());
         let author =
             origin.map(|(context, subresource)| Author { user: &context.user, subresource });
         let (chain, hooks) = (&self.admission.chain, self.hooks.of(target.kind));
-        if let Some(unread) = self.storage.unread(target).await? {
-            if let Some(admission) = &admission {
-                chain.admit(admission, &mut Value::Null).await?;
-            }
-            return self.delete_unreadable(target, &unread, options, fence).await;
-        }
         hooks.check_delete(target.name)?;
         let is_dynamic = admission.is_some_and(|admission| chain.has_dynamic(&admission));
         let reads = if is_dynamic { Reads::All } else { Reads::AllButManagers };

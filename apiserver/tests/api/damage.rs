@@ -208,6 +208,22 @@ async fn a_damaged_service_gives_its_addresses_back() {
     assert_eq!(value(&created)["spec"]["clusterIP"], "10.43.0.10");
 }
 
+/// The watch cache may still have the version from before the damage.
+#[tokio::test]
+async fn an_object_can_be_deleted_right_after_it_is_damaged() {
+    let server = Server::start().await;
+    for _ in 0..20 {
+        server.config_map("a", "1").await;
+        assert_eq!(server.names(&CONFIG_MAPS, "default", &ListOptions::default()).await, ["a"]);
+        let target = one(&CONFIG_MAPS, "a");
+        let damage = put(&server, "/registry/configmaps/default/a", b"damaged");
+        // The delete reads the cache first, and its write comes after the damage.
+        let ((), deleted) = tokio::join!(biased; damage, server.delete(&target));
+        deleted.unwrap();
+        assert!(server.api.get(&target).await.unwrap_err().is_not_found());
+    }
+}
+
 /// They are in no cache.
 #[tokio::test]
 async fn damaged_endpoints_go_as_well() {
