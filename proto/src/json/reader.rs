@@ -106,6 +106,21 @@ impl<'a> Reader<'a> {
         Ok(Some(key))
     }
 
+    /// Like `key`, but only if the key is `name`, without spaces or escapes. Otherwise it reads
+    /// nothing and returns false. That is faster for a caller who can guess the key.
+    #[inline]
+    pub fn take_key(&mut self, first: bool, name: &str) -> bool {
+        let rest = self.text.as_bytes().get(self.at..);
+        let rest = if first { rest } else { rest.and_then(|rest| rest.strip_prefix(b",")) };
+        let rest = rest
+            .and_then(|rest| rest.strip_prefix(b"\""))
+            .and_then(|rest| rest.strip_prefix(name.as_bytes()))
+            .and_then(|rest| rest.strip_prefix(b"\":"));
+        let Some(rest) = rest else { return false };
+        self.at = self.text.len() - rest.len();
+        true
+    }
+
     /// Whether a key begins here, or the object ends.
     #[inline]
     fn before_key(&mut self, first: bool) -> Result<bool, Syntax> {

@@ -200,3 +200,27 @@ fn nanoseconds_cannot_carry_a_time_past_the_year_9999() {
     assert_eq!(last["spec"]["renewTime"], "9999-12-31T23:59:59.999999Z");
     assert_eq!(lease(1_000_000_000), Ok(None));
 }
+
+/// The writer guesses each key from the previous object.
+#[test]
+fn a_message_does_not_depend_on_the_one_before() {
+    let cases = [
+        (r#"{"name":"a","uid":"u"}"#, json!({"name": "a", "uid": "u"})),
+        (r#"{"namespace":"n","uid":"u"}"#, json!({"namespace": "n", "uid": "u"})),
+        (r#"{"uid":"u","name":"a"}"#, json!({"name": "a", "uid": "u"})),
+        (r#"{"names":"x","name":"a","uids":"y"}"#, json!({"name": "a"})),
+        (r#"{ "name" : "a" , "\u0075id":"u" }"#, json!({"name": "a", "uid": "u"})),
+    ];
+    let round_trip = |metadata: &str| {
+        let json = format!(r#"{{"metadata":{metadata}}}"#);
+        let document = Document { api_version: "v1", kind: "ConfigMap", json: json.as_bytes() };
+        let written = write::one(document).expect("a message");
+        read(&written).expect("it is small").expect("it reads")["metadata"].take()
+    };
+    for (before, _) in &cases {
+        for (metadata, expected) in &cases {
+            round_trip(before);
+            assert_eq!(round_trip(metadata), *expected, "{metadata} after {before}");
+        }
+    }
+}

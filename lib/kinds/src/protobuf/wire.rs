@@ -75,14 +75,29 @@ pub fn varint(from: &mut &[u8]) -> Option<u64> {
 
 /// What stands before an object of `length` bytes.
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
-    let mut meta = Vec::with_capacity(api_version.len() + kind.len() + 8);
-    put_bytes(&mut meta, 1, api_version.as_bytes());
-    put_bytes(&mut meta, 2, kind.as_bytes());
-    let mut head = Vec::with_capacity(meta.len() + 16);
-    head.extend_from_slice(MAGIC);
-    put_bytes(&mut head, 1, &meta);
-    put_length(&mut head, 2, length);
+    let mut head = Vec::with_capacity(enveloped_length(api_version, kind, length) - length);
+    put_envelope(&mut head, api_version, kind, length);
     head
+}
+
+/// Appends what [`envelope`] returns.
+pub fn put_envelope(out: &mut Vec<u8>, api_version: &str, kind: &str, length: usize) {
+    out.extend_from_slice(MAGIC);
+    put_length(out, 1, field_length(api_version.len()) + field_length(kind.len()));
+    put_bytes(out, 1, api_version.as_bytes());
+    put_bytes(out, 2, kind.as_bytes());
+    put_length(out, 2, length);
+}
+
+/// The size of an object of `length` bytes together with its envelope.
+pub fn enveloped_length(api_version: &str, kind: &str, length: usize) -> usize {
+    let meta = field_length(api_version.len()) + field_length(kind.len());
+    MAGIC.len() + field_length(meta) + field_length(length)
+}
+
+/// The size of a field of `length` bytes whose number is below 16: a tag, a varint and the bytes.
+pub fn field_length(length: usize) -> usize {
+    2 + length.max(1).ilog2() as usize / 7 + length
 }
 
 /// Begins a field of `length` bytes.

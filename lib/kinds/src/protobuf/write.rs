@@ -11,7 +11,10 @@ use serde_json::Value;
 use skiff_proto::Timestamp;
 use skiff_proto::json::{Next, Reader, Syntax};
 
-use super::wire::{envelope, nested, put_bytes, put_length, put_number};
+use super::wire::{
+    envelope, enveloped_length, field_length, nested, put_bytes, put_envelope, put_length,
+    put_number,
+};
 use super::{crd, table_of};
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::field_table::{Scalar, tables};
@@ -83,7 +86,7 @@ pub fn put_item(out: &mut Vec<u8>, message: &[u8]) {
 
 /// The number of bytes that [`put_item`] appends: a tag, a varint and the message.
 pub fn item_length(message: &[u8]) -> usize {
-    2 + message.len().max(1).ilog2() as usize / 7 + message.len()
+    field_length(message.len())
 }
 
 /// What stands before the items of a list, which have so many bytes. `head` is the list without them.
@@ -106,16 +109,14 @@ pub fn put_event(
     (api_version, kind): (&str, &str),
     message: &[u8],
 ) {
-    let envelope = envelope(api_version, kind, message.len());
-    let mut raw_head = Vec::new();
-    put_length(&mut raw_head, 1, envelope.len() + message.len());
+    let raw_length = enveloped_length(api_version, kind, message.len());
     let start = out.len();
     out.extend([0; 4]);
     put_bytes(out, 1, event_type.as_bytes());
-    put_length(out, 2, raw_head.len() + envelope.len() + message.len());
-    for part in [&raw_head, &envelope, message] {
-        out.extend_from_slice(part);
-    }
+    put_length(out, 2, field_length(raw_length));
+    put_length(out, 1, raw_length);
+    put_envelope(out, api_version, kind, message.len());
+    out.extend_from_slice(message);
     let length = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
@@ -151,14 +152,10 @@ fn fields(
     let (mut inlined, mut inside) = (0, Vec::new());
     // The same for a message that is inlined into that one.
     let (mut inner, mut inside_inner) = (0, Vec::new());
-    let mut first = true;
+    let mut previous = None;
     text.enter()?;
-    while let Some(key) = text.key(first)? {
-        first = false;
-        let Some(field) = message.find(&key) else {
-            text.skip()?;
-            continue;
-        };
+    while let Some(field) = message.next_field(previous, text)? {
+        previous = Some(field);
         let out = match field.inside {
             0 => &mut *out,
             1..0x10 => {

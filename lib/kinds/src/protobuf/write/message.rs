@@ -2,8 +2,10 @@
 //! written.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use skiff_proto::json::{Reader, Syntax};
 
 use crate::field_table::{Field, FieldTable, Scalar, Shape};
 use crate::protobuf::EXTRA;
@@ -13,6 +15,8 @@ pub struct Message {
     fields: Vec<MessageField>,
     /// The `fingerprint` of each field, in ascending order.
     fingerprints: Vec<u32>,
+    /// The position of the field that the last object began with.
+    likely_first: AtomicUsize,
 }
 
 pub struct MessageField {
@@ -23,6 +27,8 @@ pub struct MessageField {
     field: &'static Field,
     /// Made when the first value comes: messages may hold themselves.
     holds: OnceLock<Holds>,
+    /// The position of the field that followed this one in the last object.
+    likely_next: AtomicUsize,
 }
 
 /// What a value becomes.
@@ -51,16 +57,46 @@ impl Message {
         let mut fields: Vec<MessageField> = numbered.map(MessageField::new).collect();
         fields.sort_unstable_by_key(|field| fingerprint(field.name));
         let fingerprints = fields.iter().map(|field| fingerprint(field.name)).collect();
-        let message: &'static Self = Box::leak(Box::new(Self { fields, fingerprints }));
+        let message = Self { fields, fingerprints, likely_first: AtomicUsize::new(0) };
+        let message: &'static Self = Box::leak(Box::new(message));
         messages.push((table, message));
         message
     }
 
-    pub fn find(&self, name: &str) -> Option<&MessageField> {
+    /// Reads the key of the object's next known field, and skips unknown ones. `previous` is the last
+    /// result for this object. Objects of one kind mostly have the same keys, so it tries a guess first.
+    #[inline]
+    pub fn next_field(
+        &self,
+        previous: Option<&MessageField>,
+        text: &mut Reader<'_>,
+    ) -> Result<Option<&MessageField>, Syntax> {
+        let mut first = previous.is_none();
+        let likely = previous.map_or(&self.likely_first, |previous| &previous.likely_next);
+        let guess = likely.load(Ordering::Relaxed);
+        if let Some(field) = self.fields.get(guess)
+            && text.take_key(first, field.name)
+        {
+            return Ok(Some(field));
+        }
+        while let Some(key) = text.key(first)? {
+            first = false;
+            if let Some(position) = self.position(&key) {
+                if position != guess {
+                    likely.store(position, Ordering::Relaxed);
+                }
+                return Ok(Some(&self.fields[position]));
+            }
+            text.skip()?;
+        }
+        Ok(None)
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
         let wanted = fingerprint(name);
         let first = self.fingerprints.partition_point(|known| *known < wanted);
         let alike = self.fingerprints[first..].iter().take_while(|known| **known == wanted);
-        alike.zip(&self.fields[first..]).map(|(_, field)| field).find(|field| field.name == name)
+        (first..).zip(alike).map(|(position, _)| position).find(|at| self.fields[*at].name == name)
     }
 }
 
@@ -84,6 +120,7 @@ impl MessageField {
             inside: field.inside.into(),
             field,
             holds: OnceLock::new(),
+            likely_next: AtomicUsize::new(0),
         }
     }
 
