@@ -1,4 +1,4 @@
-"""`./dev bench publish`: measures one release build, and rewrites the figures in the docs and the README's chart."""
+"""`./dev bench publish`: measures the package's binary, and rewrites the figures in the docs and the README's chart."""
 
 import argparse
 import hashlib
@@ -6,6 +6,7 @@ import json
 import os
 import platform
 import re
+import subprocess
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from functools import partial
@@ -19,7 +20,7 @@ from .report import Result, number
 from .rest import Size
 
 BEGIN, END = "<!-- ./dev bench publish writes from here -->\n", "<!-- to here -->\n"
-PROGRAMS = ("kube-apiserver", "etcd", "h2load", "nginx", "docker-registry", "ctr", "crun", *memory.RUNTIME, "skiff")
+PROGRAMS = ("kube-apiserver", "etcd", "h2load", "nginx", "docker-registry", "ctr", "crun", *memory.RUNTIME)
 # These rows go to docs/sizing.md, and the others to docs/benchmarks.md.
 SIZING = ("memory-limit", "memory", "overhead", "idle-pods", "idle-three")
 CHARTED = ("Smallest", "Pod creates", "List", "Deployments", "Pod start", "Burst")
@@ -59,6 +60,12 @@ def rows(size: Size) -> dict[str, Row]:
     }
 
 
+def build_package() -> Path:
+    """Returns the binary in the package. Unlike a plain release build, it is optimized with a profile."""
+    require(subprocess.run([ROOT / "dev", "dist", "--package"]).returncode == 0, "the package could not be built")
+    return ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target") / f"{platform.machine()}-unknown-linux-gnu/release/skiff"
+
+
 def describe_host() -> str:
     versions = {name: re.findall(r"\d+\.\d+\.\d+", run(program(name), "--version"))[0] for name in ("skiff", "kube-apiserver", "etcd", "containerd")}
     models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text().replace("(R)", "")) or [platform.machine()]
@@ -93,6 +100,8 @@ def main(*arguments: str) -> None:
     os.environ["PATH"] = f"{containerd.parent}:{os.environ['PATH']}"
     for name in PROGRAMS:
         program(name)
+    if not size.quick and not os.environ.get("SKIFF_BIN"):
+        os.environ["SKIFF_BIN"] = str(build_package())
     host = describe_host()
     digest = hashlib.sha256(Path(program("skiff")).read_bytes() + f"{host}{size}".encode()).hexdigest()
     directory = Path(os.environ.get("CARGO_TARGET_DIR") or "target", "bench", digest[:12])
