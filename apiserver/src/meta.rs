@@ -16,8 +16,9 @@ pub fn of_mut(object: &mut Value) -> &mut Map<String, Value> {
     if !object.get("metadata").is_some_and(Value::is_object) {
         object["metadata"] = Value::Object(Map::new());
     }
-    match &mut object["metadata"] {
-        Value::Object(metadata) => metadata,
+    // Unlike indexing, `get_mut` does not copy the key.
+    match object.get_mut("metadata") {
+        Some(Value::Object(metadata)) => metadata,
         _ => unreachable!("it was just made"),
     }
 }
@@ -35,7 +36,11 @@ pub fn has(object: &Value, key: &str) -> bool {
 }
 
 pub fn set(object: &mut Value, key: &str, value: impl Into<Value>) {
-    of_mut(object).insert(key.into(), value.into());
+    let metadata = of_mut(object);
+    match metadata.get_mut(key) {
+        Some(old) => *old = value.into(),
+        None => drop(metadata.insert(key.into(), value.into())),
+    }
 }
 
 pub fn remove(object: &mut Value, key: &str) -> Option<Value> {

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use skiff_kinds::KindRef;
 use skiff_proto::Status;
 use skiff_proto::resource::{CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES};
@@ -36,7 +35,7 @@ impl Lifecycle {
         if entry.object.is_terminating() {
             return Err(terminating(kind, namespace, name));
         }
-        let key = Bytes::from(key::prefix(&NAMESPACES) + namespace);
+        let key = key::of(&NAMESPACES, "", namespace);
         Ok(Some(Guard { key, revision: entry.revision }))
     }
 
@@ -56,7 +55,7 @@ impl Lifecycle {
                 "create not allowed while custom resource definition is terminating",
             ));
         }
-        let key = Bytes::from(key::prefix(&CUSTOM_RESOURCE_DEFINITIONS) + name);
+        let key = key::of(&CUSTOM_RESOURCE_DEFINITIONS, "", name);
         Ok(Some(Guard { key, revision: entry.revision }))
     }
 }

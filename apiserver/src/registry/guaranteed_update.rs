@@ -54,6 +54,9 @@ pub enum Next {
     Put(Value),
     /// Like `Put`, for an object that already has its IP addresses and ports.
     PutAllocated(Value, Allocation),
+    /// Like `Put`, for the edited result of `take_current`. The change must not affect quotas,
+    /// addresses or ports, because the old object is no longer there to compare.
+    PutInPlace(Value),
     Remove,
 }
 
@@ -172,6 +175,11 @@ impl<'a> GuaranteedUpdate<'a> {
         &self.seen
     }
 
+    /// The current object itself, which saves a copy. See `Next::PutInPlace`.
+    pub fn take_current(&mut self) -> Value {
+        self.seen.value.take()
+    }
+
     /// The number of earlier attempts.
     pub fn attempt(&self) -> usize {
         self.attempt
@@ -191,21 +199,23 @@ impl<'a> GuaranteedUpdate<'a> {
                 return self.retry(newest).await;
             }
         }
-        let (new, allocation) = match planned? {
-            (Next::Keep, _) => {
+        let (next, allocation) = planned?;
+        let (new, may_need_quota) = match next {
+            Next::Keep => {
                 return Ok(Some(Changed { object: self.seen.entry.object.clone(), gone: false }));
             }
-            (Next::Put(new) | Next::PutAllocated(new, _), allocation) => (Some(new), allocation),
-            (Next::Remove, allocation) => (None, allocation),
+            Next::Put(new) | Next::PutAllocated(new, _) => (Some(new), true),
+            Next::PutInPlace(new) => (Some(new), false),
+            Next::Remove => (None, false),
         };
-        self.write(new, &allocation).await
+        self.write(new, &allocation, may_need_quota).await
     }
 
     /// Adds the IP addresses and ports that the object takes or gives back.
     async fn allocate(&self, next: Next) -> Result<(Next, Allocation), Status> {
         let (registry, old) = (self.registry, &self.seen.value);
         match next {
-            Next::Keep => Ok((Next::Keep, Allocation::default())),
+            Next::Keep | Next::PutInPlace(_) => Ok((next, Allocation::default())),
             Next::Remove => Ok((Next::Remove, registry.release(self.target.kind, old))),
             Next::PutAllocated(new, allocation) => Ok((Next::Put(new), allocation)),
             Next::Put(mut new) => {
@@ -226,15 +236,19 @@ impl<'a> GuaranteedUpdate<'a> {
         &mut self,
         new: Option<Value>,
         allocation: &Allocation,
+        may_need_quota: bool,
     ) -> Result<Option<Changed>, Status> {
         let (registry, target, seen) = (self.registry, self.target, &self.seen);
         let (storage, kind) = (&registry.storage, target.kind);
-        let (prepared, mut charged) = match &new {
-            Some(new) => (
-                Some(Arc::new(storage.codec().encode(kind, new).await?)),
-                registry.admission.quota.charge(target, new, Some(&seen.value)).await?,
-            ),
-            None => (None, Charged::default()),
+        let prepared = match &new {
+            Some(new) => Some(Arc::new(storage.codec().encode(kind, new).await?)),
+            None => None,
+        };
+        let mut charged = match &new {
+            Some(new) if may_need_quota => {
+                registry.admission.quota.charge(target, new, Some(&seen.value)).await?
+            }
+            _ => Charged::default(),
         };
         let gone = new.is_none();
         if self.dry_run {

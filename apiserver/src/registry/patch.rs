@@ -12,7 +12,6 @@ use super::guaranteed_update::Seen;
 use super::request::WriteRequest;
 use super::{Registry, field_managers};
 use crate::json_patches::{self, PatchError};
-use crate::meta;
 use skiff_kinds::{KindRef, custom, size, zero_values};
 
 /// A patch, read once for all tries.
@@ -30,51 +29,72 @@ impl Registry {
     ) -> Result<Arc<Object>, Status> {
         let (kind, validation) = (request.target.kind, request.options.field_validation);
         let (patch, problems) = Parsed::new(patch, &request)?;
+        // A custom object is pruned and defaulted as a whole.
+        let skips_spec = matches!(kind, KindRef::Builtin(_)) && !patch.may_change("spec");
         let mut transform = |seen: &Seen, may_skip: bool| -> Result<Option<Value>, Status> {
-            let mut patched = seen.versioned();
+            let mut patched = match patch {
+                Parsed::Json(_) => seen.versioned(),
+                // These replace managedFields as a whole, if they have them at all.
+                Parsed::Merge(_) | Parsed::Strategic(_) => copy_unmanaged(&seen.value, skips_spec),
+            };
             patch.apply(kind, &mut patched)?;
+            // They are half of the object, and an update without them keeps the stored ones.
+            let managers = patched["metadata"].get(MANAGED);
+            if managers.is_some() && managers == seen.value["metadata"].get(MANAGED) {
+                field_managers::take(&mut patched);
+            }
+            if may_skip && problems.is_empty() && is_unchanged(&patched, seen, skips_spec) {
+                return Ok(None);
+            }
+            let json = serde_json::to_vec(&patched).map_err(Status::internal)?;
             if !problems.is_empty() {
-                let decoded = reread(kind, &mut patched, seen, FieldValidation::Warn, false)?;
-                let unknown = decoded.map(|(_, warnings)| warnings).unwrap_or_default();
+                let (_, unknown) =
+                    kind.decode(&json, FieldValidation::Warn).map_err(undecodable)?;
                 return Err(not_strict(&[&problems[..], &unknown].concat()));
             }
-            let decoded = reread(kind, &mut patched, seen, validation, may_skip)?;
-            Ok(decoded.map(|(new, warnings)| {
-                request.context.warn_all(warnings);
-                new
-            }))
+            let (mut new, warnings) = kind.decode(&json, validation).map_err(undecodable)?;
+            request.context.warn_all(warnings);
+            if skips_spec && let Some(spec) = seen.value.get("spec") {
+                new["spec"] = spec.clone();
+            }
+            Ok(Some(new))
         };
         self.update_with(request, &mut transform).await
     }
 }
 
-const ENTRIES: &str = "/metadata/managedFields";
+const MANAGED: &str = "managedFields";
 
-/// The patched object as the kind's own decoder sees it; `None` if it is unchanged and
-/// `may_skip` is set.
-fn reread(
-    kind: &KindRef,
-    patched: &mut Value,
-    seen: &Seen,
-    validation: FieldValidation,
-    may_skip: bool,
-) -> Result<Option<(Value, Vec<String>)>, Status> {
-    let version = meta::remove(patched, "resourceVersion");
-    // A patch for another version is refused also where it changes nothing.
-    let is_for_this = version.as_ref().is_none_or(|v| *v == seen.entry.object.resource_version());
-    if may_skip && *patched == seen.value && is_for_this && !seen.entry.outdated {
-        return Ok(None);
-    }
-    if let Some(version) = version {
-        meta::set(patched, "resourceVersion", version);
-    }
-    // Nearly always the patch is not about them, and they are half of the object. Those that an
-    // object does not tell stay as they are.
-    if patched.pointer(ENTRIES) == seen.value.pointer(ENTRIES) {
-        field_managers::take(patched);
-    }
-    let json = serde_json::to_vec(patched).map_err(Status::internal)?;
-    kind.decode(&json, validation).map(Some).map_err(undecodable)
+/// The members of a JSON object, except those with the given names.
+fn members_except<'a>(
+    object: &'a Value,
+    names: &'a [&str],
+) -> impl Iterator<Item = (&'a String, &'a Value)> {
+    let members = object.as_object().into_iter().flatten();
+    members.filter(|(name, _)| !names.contains(&name.as_str()))
+}
+
+/// A copy of an object without its managedFields. With `skips_spec`, it has no spec either.
+fn copy_unmanaged(object: &Value, skips_spec: bool) -> Value {
+    let copy = |object: &Value, skipped: &[&str]| -> Value {
+        members_except(object, skipped).map(|(name, value)| (name, value.clone())).collect()
+    };
+    let mut copied = copy(object, if skips_spec { &["metadata", "spec"] } else { &["metadata"] });
+    copied["metadata"] = copy(&object["metadata"], &[MANAGED]);
+    copied
+}
+
+/// True if a patch has changed nothing. `patched` has managedFields only if they were changed.
+fn is_unchanged(patched: &Value, seen: &Seen, skips_spec: bool) -> bool {
+    let old = &seen.value;
+    let skipped: &[&str] = if skips_spec { &["metadata", "spec"] } else { &["metadata"] };
+    // A patch for another version is rejected even if it changes nothing.
+    let version = patched["metadata"].get("resourceVersion");
+    version.is_none_or(|version| *version == seen.entry.object.resource_version())
+        && !seen.entry.outdated
+        && members_except(&patched["metadata"], &["resourceVersion"])
+            .eq(members_except(&old["metadata"], &[MANAGED]))
+        && members_except(patched, skipped).eq(members_except(old, skipped))
 }
 
 /// A patch whose result cannot be decoded is invalid (422), where such an object would get a 400.
@@ -137,6 +157,17 @@ impl Parsed {
             Patch::Apply { .. } => {
                 Err(Status::internal("an apply patch can only be handled by server-side apply"))
             }
+        }
+    }
+
+    /// False if the patch certainly leaves this top-level field as it is.
+    fn may_change(&self, field: &str) -> bool {
+        match self {
+            Self::Merge(Value::Object(patch)) | Self::Strategic(Value::Object(patch)) => {
+                // Directives such as `$patch: replace` remove fields that the patch does not name.
+                patch.keys().any(|key| key == field || key.starts_with('$'))
+            }
+            _ => true,
         }
     }
 

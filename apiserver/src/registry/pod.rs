@@ -50,10 +50,11 @@ impl Registry {
         loop {
             let pod = &update.current().value;
             let admission = AdmissionRequest { parent: Some(pod), ..admission };
-            let plan = self.admission.chain.validate(&admission, body).await.and_then(|()| {
-                let mut pod = pod.clone();
+            let admitted = self.admission.chain.validate(&admission, body).await;
+            let plan = admitted.and_then(|()| {
+                let mut pod = update.take_current();
                 binding.apply(&mut pod, Timestamp::seconds(SystemTime::now()))?;
-                Ok(Next::Put(pod))
+                Ok(Next::PutInPlace(pod))
             });
             if let Some(changed) = update.commit(plan).await? {
                 return Ok(changed.object);

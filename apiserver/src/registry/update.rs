@@ -202,7 +202,9 @@ fn check_identity(target: ObjectRef<'_>, new: &mut Value, seen: &Seen) -> Result
     let (kind, old) = (target.kind, &seen.value);
     check_namespace(kind, new, target.namespace)?;
     check_name(new, target.name)?;
-    meta::set(new, "name", target.name);
+    if meta::text(new, "name").is_empty() {
+        meta::set(new, "name", target.name);
+    }
     let uid = meta::text(new, "uid");
     if !uid.is_empty() && uid != meta::text(old, "uid") {
         return Err(wrong_uid(kind, target.name, uid, meta::text(old, "uid")));

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use skiff_client::election::{Holder, LEADERSHIP_LOST, Term, leadership_lost};
 use skiff_proto::Status;
 use skiff_proto::model::Lease;
@@ -104,7 +103,7 @@ impl Storage {
         let spec = entry.object.parse::<Lease>().map_err(Status::internal)?.spec;
         let is_held = spec.holder_identity.as_deref() == Some(identity.as_str())
             && spec.lease_transitions.unwrap_or(0) == *transitions;
-        let key = Bytes::from(key::prefix(&LEASES) + &key::path(namespace, name));
+        let key = key::of(&LEASES, namespace, name);
         Ok(is_held.then(|| unchanged(&key, entry.revision)))
     }
 }

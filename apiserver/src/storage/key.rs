@@ -27,7 +27,7 @@ impl ObjectRef<'_> {
 
     /// Its key in the store.
     pub fn key(&self) -> Bytes {
-        Bytes::from(prefix(self.kind.resource()) + &self.path())
+        of(self.kind.resource(), self.namespace, self.name)
     }
 
     pub fn not_found(&self) -> Status {
@@ -52,9 +52,15 @@ pub fn prefix(resource: &Resource) -> String {
     format!("{ROOT}{}/", segment(resource))
 }
 
+/// An object's key in the store.
+pub fn of(resource: &Resource, namespace: &str, name: &str) -> Bytes {
+    let separator = if namespace.is_empty() { "" } else { "/" };
+    Bytes::from([ROOT, &segment(resource), "/", namespace, separator, name].concat())
+}
+
 /// An object's place below its resource's prefix, which is also how lists are ordered.
 pub fn path(namespace: &str, name: &str) -> String {
-    if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") }
+    if namespace.is_empty() { name.to_owned() } else { [namespace, "/", name].concat() }
 }
 
 /// Splits a key of the store into resource segment and path.

@@ -82,8 +82,9 @@ async fn pod_writes_stay_within_their_allocation_budgets() {
     })
     .await;
     for (write, count, budget) in
-        [("create", create, 480), ("bind", bind, 620), ("status", status, 900)]
+        [("create", create, 400), ("bind", bind, 420), ("status", status, 630)]
     {
+        println!("a {write} made {count} allocations");
         assert!(count <= budget, "a {write} made {count} allocations, and may make {budget}");
     }
 }

@@ -128,6 +128,42 @@ async fn patches_of_all_types() {
 }
 
 #[tokio::test]
+async fn a_patch_keeps_what_it_does_not_name() {
+    let server = Server::start().await;
+    let options = WriteOptions { field_manager: "creator".into(), ..WriteOptions::default() };
+    let json = Bytes::from(pod("a").to_string());
+    let written = server.api.create(&Target::all(&PODS, "default"), json, &options).await;
+    let created = written.unwrap().object;
+    let target = one(&PODS, "a");
+    let strategic = async |patch: serde_json::Value| {
+        let patch = Patch::Strategic(Bytes::from(patch.to_string()));
+        server.api.patch(&target, patch, &options).await.map(|written| written.object)
+    };
+
+    let managers = value(&created)["metadata"]["managedFields"].take();
+    for metadata in [json!({"labels": {"app": "a"}}), json!({"managedFields": managers})] {
+        let patched = strategic(json!({"metadata": metadata})).await.unwrap();
+        assert_eq!(patched.resource_version(), created.resource_version(), "{metadata}");
+    }
+    let stale = strategic(json!({"metadata": {"resourceVersion": "1"}})).await;
+    assert!(stale.unwrap_err().is_conflict());
+
+    let labelled = value(&strategic(json!({"metadata": {"labels": {"b": "c"}}})).await.unwrap());
+    assert_eq!(labelled["spec"], value(&created)["spec"]);
+    let owned = &labelled["metadata"]["managedFields"][0]["fieldsV1"];
+    assert_eq!(owned["f:spec"], managers[0]["fieldsV1"]["f:spec"]);
+    assert_eq!(owned["f:metadata"]["f:labels"], json!({".": {}, "f:app": {}, "f:b": {}}));
+
+    // This removes the spec without naming it, and a pod needs one.
+    let replaced = strategic(json!({"$patch": "replace", "metadata": {"name": "a"}})).await;
+    assert_eq!(replaced.unwrap_err().code, 422);
+    assert_eq!(server.merge(&target, json!({"metadata": "a"})).await.unwrap_err().code, 422);
+
+    let reset = strategic(json!({"metadata": {"managedFields": [{}]}})).await.unwrap();
+    assert!(value(&reset)["metadata"].get("managedFields").is_none());
+}
+
+#[tokio::test]
 async fn status_and_spec_have_their_own_faces() {
     let server = Server::start().await;
     server.pod("web").await;

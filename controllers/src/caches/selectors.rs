@@ -23,6 +23,9 @@ pub fn terms(namespace: &str, selector: &Labels) -> Vec<String> {
 /// The objects of `store` whose selector labels are a subset of the pod's labels.
 pub fn selecting<T: Send + Sync + 'static>(store: &Store<T>, pod: &Object) -> Vec<Entry<T>> {
     let mut found = Vec::new();
+    if store.has_no_terms() {
+        return found;
+    }
     let mut open = vec![(format!("{}/", pod.namespace()), pod.labels().iter())];
     while let Some((path, mut labels)) = open.pop() {
         while let Some((key, value)) = labels.next() {

@@ -190,6 +190,11 @@ impl<T: Send + Sync + 'static> Store<T> {
         self.index.count(term)
     }
 
+    /// True if `by` would find nothing for any term.
+    pub fn has_no_terms(&self) -> bool {
+        self.index.0.read().is_empty()
+    }
+
     /// Whether a write of ours with this resourceVersion has come back through the watch.
     pub fn has_seen(&self, revision: u64) -> bool {
         self.seen_revision.load(Ordering::Acquire) >= revision

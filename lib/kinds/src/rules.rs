@@ -160,7 +160,7 @@ impl Kind {
         }
         (self.rules.prepare_status)(new, old);
         let Some(metadata) = new.get_mut("metadata") else { return };
-        for &key in self.rules.status_keeps.iter().chain(&["managedFields"]) {
+        for &key in self.rules.status_keeps {
             let before = old.get("metadata").and_then(|m| m.get(key));
             if metadata.get(key) != before {
                 put(metadata, key, before.cloned());
@@ -227,9 +227,9 @@ pub(super) fn put(object: &mut Value, key: &str, value: Option<Value>) {
 }
 
 fn same_but_meta_and_status(new: &Value, old: &Value) -> bool {
-    let keys = |value: &Value| -> Vec<String> {
-        let keys = value.as_object().into_iter().flat_map(|o| o.keys());
-        keys.filter(|k| !matches!(k.as_str(), "metadata" | "status")).cloned().collect()
-    };
-    keys(new).iter().chain(&keys(old)).all(|key| new.get(key) == old.get(key))
+    fn rest(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+        let members = object.as_object().into_iter().flatten();
+        members.filter(|(key, _)| !matches!(key.as_str(), "metadata" | "status"))
+    }
+    rest(new).eq(rest(old))
 }

@@ -64,7 +64,7 @@ pub(super) fn merge_object(
             delete_from_list(object, name, value)?;
         } else if let Some(name) = key.strip_prefix(SET_ORDER) {
             order::merge_in_order(object, name, patch.get(name), value, field(name))?;
-        } else if !patch.contains_key(&format!("{SET_ORDER}{key}")) || !value.is_array() {
+        } else if !value.is_array() || !patch.contains_key(&[SET_ORDER, key].concat()) {
             merge_key(object, key, value, field(key))?;
         }
     }
@@ -202,7 +202,7 @@ fn merge_objects(
     }
     if replace {
         now.clear();
-        now.extend(wanted.into_iter().filter_map(|e| without_directives(&e.clone().into())));
+        now.extend(wanted.into_iter().filter_map(object_without_directives));
         return Ok(());
     }
     let before = now.clone();
@@ -210,7 +210,7 @@ fn merge_objects(
         let value = key_of(element, key)?;
         match now.iter_mut().find(|e| is(e, value)).and_then(Value::as_object_mut) {
             Some(existing) => merge_object(existing, element, Some(table))?,
-            None => now.extend(without_directives(&element.clone().into())),
+            None => now.extend(object_without_directives(element)),
         }
     }
     *now = order::sorted(std::mem::take(now), patch, &before, key);
@@ -234,16 +234,7 @@ fn key_of<'a>(element: &'a Map<String, Value>, key: &str) -> Result<&'a Value> {
 /// deleted.
 pub(super) fn without_directives(value: &Value) -> Option<Value> {
     match value {
-        Value::Object(object) => {
-            if object.get(PATCH).and_then(Value::as_str) == Some("delete") {
-                return None;
-            }
-            let kept = object
-                .iter()
-                .filter(|(key, value)| !is_directive(key) && !value.is_null())
-                .filter_map(|(key, value)| Some((key.clone(), without_directives(value)?)));
-            Some(Value::Object(kept.collect()))
-        }
+        Value::Object(object) => object_without_directives(object),
         Value::Array(list) => {
             // A list whose element is only `$patch: replace` is that list without the element.
             let kept = list.iter().filter(|element| {
@@ -253,6 +244,20 @@ pub(super) fn without_directives(value: &Value) -> Option<Value> {
         }
         other => Some(other.clone()),
     }
+}
+
+fn object_without_directives(object: &Map<String, Value>) -> Option<Value> {
+    if object.get(PATCH).and_then(Value::as_str) == Some("delete") {
+        return None;
+    }
+    let mut kept = Map::new();
+    for (key, value) in object.iter().filter(|(key, value)| !is_directive(key) && !value.is_null())
+    {
+        if let Some(value) = without_directives(value) {
+            kept.insert(key.clone(), value);
+        }
+    }
+    Some(Value::Object(kept))
 }
 
 fn is_directive(key: &str) -> bool {

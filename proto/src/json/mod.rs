@@ -35,7 +35,7 @@ pub trait Model: Read + Default {
     }
 
     fn from_value(value: &Value) -> Result<Self, serde_json::Error> {
-        Self::from_json(value.to_string().as_bytes())
+        Self::from_json(&serde_json::to_vec(value)?)
     }
 }
 

@@ -55,7 +55,7 @@ impl BuiltinPlugin for Accounts {
             };
         }
         let namespace = request.namespace;
-        let name = pod.pointer("/spec/serviceAccountName").and_then(Value::as_str);
+        let name = pod["spec"]["serviceAccountName"].as_str();
         let name = name.unwrap_or("default").to_owned();
         let Some(account) = env.look(&SERVICE_ACCOUNTS, namespace, &name) else {
             let why = format!(
@@ -113,11 +113,11 @@ fn mount_token(spec: &mut Map<String, Value>) {
 }
 
 fn volume(name: &str) -> Value {
-    let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});
     json!({"name": name, "projected": {"defaultMode": 0o644, "sources": [
         {"serviceAccountToken": {"expirationSeconds": TOKEN_SECONDS, "path": "token"}},
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
-        {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": namespace}]}},
+        {"downwardAPI": {"items": [{"path": "namespace", "fieldRef":
+            {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
     ]}})
 }
 

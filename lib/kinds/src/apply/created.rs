@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::compare::is_empty;
 use super::schema::{Form, Schema};
-use super::set::{Element, MEMBER};
+use super::set::{By, MEMBER};
 
 /// As `fieldsV1`.
 pub type Fields = Map<String, Value>;
@@ -21,7 +21,7 @@ fn fields_within(schema: Schema<'_>, object: &Map<String, Value>, stands: bool) 
     let entry = |(name, value): (&String, &Value)| {
         let inner = schema.below(name);
         let fields = owned(inner, value, inner.standing().filter(|_| stands))?;
-        Some((Element::field(name).written(), Value::Object(fields)))
+        Some((By::Field.key(name), Value::Object(fields)))
     };
     object.iter().filter_map(entry).collect()
 }

@@ -35,7 +35,7 @@ pub use managers::is_same;
 use managers::{Entry, Manager, Managers, Operation};
 use schema::Schema;
 use serde_json::{Map, Value};
-use set::FieldSet;
+use set::{Element, FieldSet};
 use skiff_proto::phrases::apiserver::INVALID_APPLY;
 use skiff_proto::{Status, Timestamp};
 use versions::{Versions, elsewhere, fields_here, knows};
@@ -130,7 +130,7 @@ fn take_entries(object: &mut Value) -> Option<Value> {
 
 /// The entries of the object, or those that the writer puts in their place.
 fn known(old: &Value, given: Option<Value>, writer: &Writer<'_>) -> Vec<Value> {
-    let live = old.pointer("/metadata/managedFields");
+    let live = old["metadata"].get("managedFields");
     match given {
         // Nearly always: who changes an object sends back what was read.
         Some(Value::Array(given)) if live.and_then(Value::as_array) == Some(&given) => {
@@ -160,10 +160,14 @@ fn reset(kind: &KindRef, subresource: &str) -> Cow<'static, FieldSet> {
     match (subresource, kind) {
         ("", _) if kind.serves("status") => Cow::Borrowed(&STATUS),
         ("status", KindRef::Builtin(kind)) => {
-            let kept: Vec<_> =
-                kind.rules.status_keeps.iter().map(|key| ["metadata", key]).collect();
-            let paths = kept.iter().map(|path| &path[..]).chain([&["spec"][..]]);
-            Cow::Owned(FieldSet::of(&paths.collect::<Vec<_>>()))
+            let mut kept = FieldSet::default();
+            for key in kind.rules.status_keeps {
+                kept.add(Element::field(key), true, FieldSet::default());
+            }
+            let mut reset = FieldSet::default();
+            reset.add(Element::field("metadata"), false, kept);
+            reset.add(Element::field("spec"), true, FieldSet::default());
+            Cow::Owned(reset)
         }
         ("status", KindRef::Custom(_)) => Cow::Borrowed(&ALL_BUT_STATUS),
         _ => Cow::Borrowed(&NOTHING),

@@ -224,10 +224,7 @@ impl<'s> Schema<'s> {
     /// words.
     pub fn element(self, item: &Value) -> Result<Element, String> {
         match self {
-            Self::Field(Field { list: ListType::Map(keys), .. }) => {
-                let names: Vec<&str> = keys.to_vec();
-                self.keyed(&names, item)
-            }
+            Self::Field(Field { list: ListType::Map(keys), .. }) => self.keyed(keys, item),
             Self::Custom { type_, .. } if type_.list == schema::ListType::Map => {
                 let names: Vec<&str> = type_.list_keys().iter().map(|key| &**key).collect();
                 self.keyed(&names, item)

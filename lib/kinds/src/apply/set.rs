@@ -77,13 +77,20 @@ impl Element {
 
     /// Its key in `fieldsV1`.
     pub fn written(&self) -> String {
-        let by = match self.by {
-            By::Field => "f:",
-            By::Key => "k:",
-            By::Value => "v:",
-            By::Index => "i:",
+        self.by.key(&self.text)
+    }
+}
+
+impl By {
+    /// The key of such a step in `fieldsV1`.
+    pub fn key(self, text: &str) -> String {
+        let prefix = match self {
+            Self::Field => "f:",
+            Self::Key => "k:",
+            Self::Value => "v:",
+            Self::Index => "i:",
         };
-        [by, &self.text].concat()
+        [prefix, text].concat()
     }
 }
 

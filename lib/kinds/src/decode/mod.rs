@@ -124,6 +124,10 @@ fn unrecognized(identity: &Identity<'_>, why: &str, json: &[u8]) -> Status {
 /// Fills in an absent `apiVersion` and `kind`; others than expected are refused.
 fn check_identity(identity: &Identity<'_>, object: &mut Map<String, Value>) -> Result<(), Status> {
     let expected = group_version(identity.group, identity.version);
+    let is = |key: &str, wanted: &str| object.get(key).is_some_and(|given| given == wanted);
+    if is("apiVersion", &expected) && is("kind", identity.kind) {
+        return Ok(());
+    }
     let given = |object: &Map<String, Value>, key: &str| {
         object.get(key).and_then(Value::as_str).map(str::to_owned)
     };

@@ -286,11 +286,14 @@ pub fn keep_immutable_meta(new: &mut Value, old: &Value) {
         return;
     };
     // A client that says nothing means no change; one that says otherwise is told so.
-    if let Some(uid) = old.get("uid") {
-        new.entry("uid").or_insert_with(|| uid.clone());
+    for key in ["uid", "generateName"] {
+        if let Some(value) = old.get(key).filter(|_| !new.contains_key(key)) {
+            new.insert(key.to_owned(), value.clone());
+        }
     }
     for key in ["creationTimestamp", "generation"] {
         match old.get(key) {
+            same if same == new.get(key) => {}
             Some(value) => drop(new.insert(key.to_owned(), value.clone())),
             None => drop(new.remove(key)),
         }
@@ -304,9 +307,6 @@ pub fn keep_immutable_meta(new: &mut Value, old: &Value) {
         }
     }
     new.remove("selfLink");
-    if let Some(prefix) = old.get("generateName") {
-        new.entry("generateName").or_insert_with(|| prefix.clone());
-    }
 }
 
 /// The rules between the old and the new metadata.
