@@ -62,7 +62,7 @@ def rows(size: Size) -> dict[str, Row]:
 
 def build_package() -> Path:
     """Returns the binary in the package. Unlike a plain release build, it is optimized with a profile."""
-    require(subprocess.run([ROOT / "dev", "dist", "--package"]).returncode == 0, "the package could not be built")
+    require(subprocess.run([ROOT / "dev", "dist", "--package"], check=False).returncode == 0, "the package could not be built")
     return ROOT / (os.environ.get("CARGO_TARGET_DIR") or "target") / f"{platform.machine()}-unknown-linux-gnu/release/skiff"
 
 
