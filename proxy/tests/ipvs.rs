@@ -24,23 +24,26 @@ use crate::ways::{
 
 type Scenario = (&'static str, fn(Mode));
 
-const SCENARIOS: [Scenario; 10] = [
-    ("traces over IPv4", the_tracer_and_the_kernel_agree),
-    ("traces over IPv6", they_agree_over_ipv6),
+const BASIC_SCENARIOS: &[Scenario] = &[
     ("Services over IPv4", every_way_to_a_service),
-    ("Services over IPv6", every_way_over_ipv6),
-    ("the node as an endpoint", the_node_can_be_an_endpoint),
     ("connection counters", connections_are_counted),
-    ("endpoint changes under load", no_request_is_lost_while_endpoints_change),
     ("removal and cleanup", endpoints_change_and_nothing_stays),
     ("policies for Services", services_lead_to_pods_under_policies),
+];
+
+const OTHER_SCENARIOS: &[Scenario] = &[
+    ("traces over IPv4", the_tracer_and_the_kernel_agree),
+    ("traces over IPv6", they_agree_over_ipv6),
+    ("Services over IPv6", every_way_over_ipv6),
+    ("the node as an endpoint", the_node_can_be_an_endpoint),
+    ("endpoint changes under load", no_request_is_lost_while_endpoints_change),
     ("policies for DNS and ingress", egress_policies_cover_dns_and_ingress),
 ];
 
 #[test]
 #[ignore = "needs the test machine: run ./dev test --all"]
 fn scenarios() {
-    run_scenarios(&[("CASES", "24")]);
+    run_scenarios(BASIC_SCENARIOS);
 }
 
 mod release_check {
@@ -56,7 +59,7 @@ mod release_check {
     #[test]
     #[ignore = "long: run ./dev test --release-checks"]
     fn scenarios() {
-        super::run_scenarios(&[]);
+        super::run_scenarios(super::OTHER_SCENARIOS);
     }
 
     #[test]
@@ -69,13 +72,12 @@ mod release_check {
     }
 }
 
-/// The scenarios share one virtual machine, because it is slow to boot. `counts` are environment
-/// variables in that machine.
-fn run_scenarios(counts: &[(&str, &str)]) {
+/// The scenarios share one virtual machine, because it is slow to boot.
+fn run_scenarios(scenarios: &[Scenario]) {
     if !rerun::is_child() && !Path::new("/sys/module/ip_vs").exists() {
-        return rerun::assert_passes(rerun::in_machine(&[]).envs(counts.iter().copied()));
+        return rerun::assert_passes(&mut rerun::in_machine(&[]));
     }
-    for (name, scenario) in SCENARIOS {
+    for (name, scenario) in scenarios {
         let start = Instant::now();
         eprintln!("{name}: started");
         scenario(Mode::Ipvs);

@@ -108,8 +108,15 @@ fn follow(host: &Booted, step: &str, next_step: &str) -> String {
     ))
 }
 
-#[test]
-fn the_manual_brings_a_lost_cluster_back_on_other_machines() {
+mod release_check {
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn the_manual_brings_a_lost_cluster_back_on_other_machines() {
+        super::recover_on_other_machines();
+    }
+}
+
+fn recover_on_other_machines() {
     let bucket = folder();
     lose_a_cluster(bucket.path());
 

@@ -28,14 +28,14 @@ fn variable(name: &str) -> Option<u64> {
     Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number, but is {value:?}")))
 }
 
-#[test]
-#[ignore = "long: run ./dev test --all"]
-fn a_year_in_two_batches() {
-    run::run(Plan::short(variable("SKIFF_SOAK_SEED").unwrap_or(1)));
-}
-
 mod release_check {
     use super::*;
+
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn a_year_in_two_batches() {
+        run::run(Plan::short(variable("SKIFF_SOAK_SEED").unwrap_or(1)));
+    }
 
     #[test]
     #[ignore = "long: run ./dev test --release-checks"]
