@@ -12,6 +12,7 @@ use super::guaranteed_update::Seen;
 use super::request::WriteRequest;
 use super::{Registry, field_managers};
 use crate::json_patches::{self, PatchError};
+use crate::meta;
 use skiff_kinds::{KindRef, custom, size, zero_values};
 
 /// A patch, read once for all tries.
@@ -54,6 +55,13 @@ impl Registry {
             }
             let (mut new, warnings) = kind.decode(&json, validation).map_err(undecodable)?;
             request.context.warn_all(warnings);
+            // Such a patch has replaced or removed the whole object, or all of its metadata.
+            if meta::text(&new, "name").is_empty() {
+                return Err(Status::bad_request(format!(
+                    "the patch removes metadata.name, which must remain {:?}",
+                    request.target.name
+                )));
+            }
             if skips_spec && let Some(spec) = seen.value.get("spec") {
                 new["spec"] = spec.clone();
             }

@@ -52,6 +52,7 @@ impl Registry {
             let admission = AdmissionRequest { parent: Some(pod), ..admission };
             let admitted = self.admission.chain.validate(&admission, body).await;
             let plan = admitted.and_then(|()| {
+                binding.check_version(&update.current().entry.object)?;
                 let mut pod = update.take_current();
                 binding.apply(&mut pod, Timestamp::seconds(SystemTime::now()))?;
                 Ok(Next::PutInPlace(pod))

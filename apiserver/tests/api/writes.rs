@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Patch, Target, WriteOptions};
+use skiff_proto::Resource;
 use skiff_proto::resource::{
     CONFIG_MAPS, DEPLOYMENTS, INGRESS_CLASSES, INGRESSES, NODES, PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES, PODS,
+    PERSISTENT_VOLUMES, PODS, SERVICES,
 };
 
 use crate::support::{Server, config_map, one, pod, value};
@@ -161,6 +162,82 @@ async fn a_patch_keeps_what_it_does_not_name() {
 
     let reset = strategic(json!({"metadata": {"managedFields": [{}]}})).await.unwrap();
     assert!(value(&reset)["metadata"].get("managedFields").is_none());
+}
+
+#[tokio::test]
+async fn a_patch_that_removes_the_name_is_rejected() {
+    let server = Server::start().await;
+    let created = server.config_map("a", "1").await;
+    let target = one(&CONFIG_MAPS, "a");
+    for patch in [
+        Patch::Strategic(Bytes::from_static(br#"{"$patch":"delete"}"#)),
+        Patch::Strategic(Bytes::from_static(br#"{"$patch":"replace","data":{"z":"1"}}"#)),
+        Patch::Merge(Bytes::from_static(br#"{"metadata":null}"#)),
+        Patch::Json(Bytes::from_static(br#"[{"op":"remove","path":"/metadata"}]"#)),
+    ] {
+        let patched = server.api.patch(&target, patch, &WriteOptions::default()).await;
+        assert_eq!(patched.unwrap_err().code, 400);
+    }
+    assert_eq!(server.api.get(&target).await.unwrap(), created);
+}
+
+#[tokio::test]
+async fn a_binding_with_a_resource_version_needs_that_version_of_the_pod() {
+    let server = Server::start().await;
+    let created = server.pod("a").await;
+    let labelled = json!({"metadata": {"labels": {"b": "c"}}});
+    let labelled = server.merge(&one(&PODS, "a"), labelled).await.unwrap();
+    let bind = async |version: &str| {
+        let binding = json!({"metadata": {"resourceVersion": version}, "target": {"name": "n1"}});
+        let target = one(&PODS, "a").subresource("binding");
+        server.api.create(&target, binding.to_string().into(), &WriteOptions::default()).await
+    };
+    assert!(bind(created.resource_version()).await.unwrap_err().is_conflict());
+    let bound = bind(labelled.resource_version()).await.unwrap();
+    assert_eq!(value(&bound.object)["spec"]["nodeName"], "n1");
+}
+
+#[tokio::test]
+async fn a_pod_keeps_its_qos_class_if_a_status_leaves_it_out() {
+    let server = Server::start().await;
+    server.pod("a").await;
+    let target = one(&PODS, "a").subresource("status");
+    for status in [json!({"qosClass": null, "phase": "Running"}), json!(null)] {
+        let patched = server.merge(&target, json!({"status": status})).await.unwrap();
+        assert_eq!(value(&patched)["status"]["qosClass"], "BestEffort", "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_load_balancers_ip_gets_the_default_mode() {
+    let server = Server::start().await;
+    let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
+    let service = json!({"metadata": {"name": "a"}, "spec": spec});
+    server.create(&SERVICES, "default", service).await.unwrap();
+    let mut ingress = json!([
+        {"ip": "192.0.2.1"}, {"ip": "192.0.2.2", "ipMode": "Proxy"}, {"hostname": "lb.test"},
+    ]);
+    let patch = json!({"status": {"loadBalancer": {"ingress": ingress}}});
+    let patched = server.merge(&one(&SERVICES, "a").subresource("status"), patch).await.unwrap();
+    ingress[0]["ipMode"] = json!("VIP");
+    assert_eq!(value(&patched)["status"]["loadBalancer"]["ingress"], ingress);
+}
+
+#[tokio::test]
+async fn the_cpu_utilization_in_an_autoscalers_v1_status_is_stored() {
+    let server = Server::start().await;
+    let autoscalers = Resource::new("autoscaling", "v1", "horizontalpodautoscalers");
+    let scaled = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+    let spec = json!({"maxReplicas": 3, "scaleTargetRef": scaled});
+    let autoscaler = json!({"metadata": {"name": "a"}, "spec": spec});
+    server.create(&autoscalers, "default", autoscaler).await.unwrap();
+    let target = one(&autoscalers, "a");
+    for percent in [42, 43] {
+        let patch = json!({"status": {"currentCPUUtilizationPercentage": percent}});
+        server.merge(&target.clone().subresource("status"), patch).await.unwrap();
+        let read = value(&server.api.get(&target).await.unwrap());
+        assert_eq!(read["status"]["currentCPUUtilizationPercentage"], percent);
+    }
 }
 
 #[tokio::test]

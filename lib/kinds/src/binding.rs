@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 use skiff_proto::FieldValidation;
 use skiff_proto::static_pod::MIRROR;
 use skiff_proto::status::{Cause, Details, reason};
-use skiff_proto::{Resource, Status, Timestamp};
+use skiff_proto::{Object, Resource, Status, Timestamp};
 
 use super::decode::{Identity, decode_as};
 use super::validation::{Errors, text};
@@ -36,6 +36,8 @@ pub struct Binding {
     pub node: String,
     /// Empty: any pod of that name.
     pub uid: String,
+    /// Empty: any version of the pod.
+    resource_version: String,
     annotations: Map<String, Value>,
     labels: Map<String, Value>,
 }
@@ -87,12 +89,26 @@ impl Binding {
             name: text(metadata, "name").to_owned(),
             node: text(target, "name").to_owned(),
             uid: text(metadata, "uid").to_owned(),
+            resource_version: text(metadata, "resourceVersion").to_owned(),
             annotations: metadata
                 .get("annotations")
                 .and_then(Value::as_object)
                 .cloned()
                 .unwrap_or_default(),
         })
+    }
+
+    /// Fails with a conflict if the Binding is for another version of the pod.
+    pub fn check_version(&self, pod: &Object) -> Result<(), Status> {
+        let wanted = &self.resource_version;
+        let found = pod.resource_version();
+        if wanted.is_empty() || wanted == found {
+            return Ok(());
+        }
+        let why = format!(
+            "Precondition failed: ResourceVersion in precondition: {wanted}, ResourceVersion in object meta: {found}"
+        );
+        Err(Status::conflict(&RESOURCE, pod.name(), &why))
     }
 
     /// Gives `pod` to the node; a conflict if it has one, ends, or is gated.

@@ -238,13 +238,27 @@ fn to_v2(object: &mut Value) {
     if object.pointer("/status/currentReplicas") == Some(&json!(0)) {
         take(&mut object["status"], "currentReplicas");
     }
-    let current = renamed(&elements(said(object, CURRENT_METRICS)), &CURRENT, true);
+    let mut current = renamed(&elements(said(object, CURRENT_METRICS)), &CURRENT, true);
     let conditions = said(object, CONDITIONS).unwrap_or_default();
     if object.get("status").is_some() {
-        // It stands among the metrics, too.
-        take(&mut object["status"], "currentCPUUtilizationPercentage");
+        if let Some(percent) = take(&mut object["status"], "currentCPUUtilizationPercentage")
+            && let Some(metrics) = current.as_array_mut()
+        {
+            set_current_cpu(metrics, percent);
+        }
         put(&mut object["status"], "currentMetrics", current);
         put(&mut object["status"], "conditions", conditions);
+    }
+}
+
+/// v2 has the CPU utilization only among its current metrics.
+fn set_current_cpu(metrics: &mut Vec<Value>, percent: Value) {
+    match metrics.iter_mut().find(|metric| cpu_share(metric, "current").is_some()) {
+        Some(cpu) => cpu["resource"]["current"]["averageUtilization"] = percent,
+        None => {
+            let resource = json!({"name": "cpu", "current": {"averageUtilization": percent}});
+            metrics.push(json!({"type": "Resource", "resource": resource}));
+        }
     }
 }
 

@@ -244,7 +244,14 @@ fn is_padded(number: &str) -> bool {
 }
 
 /// A client may write only one of `podIP` and `podIPs`. If they disagree, `podIP` counts.
-fn prepare_status(pod: &mut Value, _old: &Value) {
+/// A status without a QoS class keeps the one that the pod got when it was created.
+fn prepare_status(pod: &mut Value, old: &Value) {
+    if pod["status"].get("qosClass").is_none()
+        && let Some(class) = old["status"].get("qosClass")
+        && (pod["status"].is_object() || pod["status"].is_null())
+    {
+        pod["status"]["qosClass"] = class.clone();
+    }
     let Some(status) = pod.get_mut("status") else { return };
     let primary = text(status, "podIP");
     let first = list(status, "podIPs").first().map_or("", |first| text(first, "ip"));

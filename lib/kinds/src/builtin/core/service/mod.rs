@@ -38,6 +38,7 @@ static RULES: Rules = Rules {
     first_status: || json!({"loadBalancer": {}}),
     prepare_create: same_cluster_ips,
     prepare_update,
+    prepare_status: |new, _| default_ip_modes(new),
     validate: rules::validate,
     validate_change: rules::validate_change,
     validate_status: rules::validate_status,
@@ -46,6 +47,18 @@ static RULES: Rules = Rules {
 };
 
 const HEALTH_CHECK: &str = "healthCheckNodePort";
+
+fn default_ip_modes(service: &mut Value) {
+    if service["spec"]["type"] != "LoadBalancer" {
+        return;
+    }
+    let ingress = service.pointer_mut("/status/loadBalancer/ingress").and_then(Value::as_array_mut);
+    for entry in ingress.into_iter().flatten().filter_map(Value::as_object_mut) {
+        if entry.contains_key("ip") {
+            entry.entry("ipMode").or_insert_with(|| json!("VIP"));
+        }
+    }
+}
 
 fn defaults(object: &mut Value) {
     let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return };
